@@ -18,9 +18,6 @@ use bellwether_node::Node;
 /// A full set of in-flight requests completes in about this time.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Limit of streams, downloads and waiting calls on one member. Each of them takes a few kilobytes of memory.
-pub const MAX_LONG_CALLS: usize = 16 * 1024;
-
 /// The in-flight request limit. The gauge `requests_inflight` doubles as its counter.
 pub struct Admission {
     max: usize,
@@ -40,7 +37,7 @@ impl Admission {
 
     /// Creates the limit from a node's settings.
     pub fn of(node: &Node) -> Self {
-        Self::new(node.config().max_inflight_requests, node.metrics().clone())
+        Self::new(node.config().max_inflight_requests(), node.metrics().clone())
     }
 
     pub fn enter(&self) -> Result<Permit<'_>> {
@@ -77,18 +74,20 @@ impl Drop for Permit<'_> {
 
 /// The limit of streams, downloads and waiting calls. All clones share the limit.
 #[derive(Clone)]
-pub struct LongCalls(Arc<Semaphore>);
-
-impl Default for LongCalls {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(MAX_LONG_CALLS)))
-    }
+pub struct LongCalls {
+    free: Arc<Semaphore>,
+    max: usize,
 }
 
 impl LongCalls {
+    pub fn of(node: &Node) -> Self {
+        let max = node.config().memory.long_calls;
+        Self { free: Arc::new(Semaphore::new(max)), max }
+    }
+
     pub fn enter(&self) -> Result<OwnedSemaphorePermit> {
-        self.0.clone().try_acquire_owned().map_err(|_| {
-            let why = format!("the node already has {MAX_LONG_CALLS} watches, downloads and waiting calls");
+        self.free.clone().try_acquire_owned().map_err(|_| {
+            let why = format!("the node already has {} watches, downloads and waiting calls", self.max);
             Error::Overloaded { why, retry_after: RETRY_AFTER }
         })
     }

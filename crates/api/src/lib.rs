@@ -5,7 +5,8 @@
 //! protocols therefore take the same steps before their handler runs:
 //!
 //! 1. Look up the request's [`policy`] in the protocol's table.
-//! 2. Take a slot from [`admission`], or refuse at once. Long work also queues in [`long_reads`].
+//! 2. Take a slot from [`admission`], or refuse at once. Long work also queues in [`long_reads`], and what is
+//!    large is charged for its [`memory`].
 //! 3. Find the user in the [`credentials`], which gives the session for the handler.
 //!
 //! [`limits`] lists all limits in the order in which a write meets them. This crate decides nothing about data: the
@@ -19,7 +20,9 @@ pub mod credentials;
 pub mod event_source;
 pub mod limits;
 pub mod long_reads;
+pub mod memory;
 pub mod policy;
+pub mod working_memory;
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 

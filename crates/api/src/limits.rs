@@ -9,7 +9,7 @@
 //! | requests at once | `MAX_INFLIGHT_REQUESTS` | [`crate::admission`] |
 //! | length of the key | [`MAX_KEY_BYTES`] | http: `key` |
 //! | time and size of the body | `BODY_TIMEOUT`, [`MAX_BODY_BYTES`], [`MAX_VALUE_BYTES`] | http: `body`, `key` |
-//! | memory of all bodies | the memory budget | http: `memory` |
+//! | memory of all bodies | the memory budget | [`crate::memory`] |
 //! | long values that wait to be parsed | [`MAX_WAITING`](crate::long_reads::MAX_WAITING) | [`crate::long_reads`] |
 //! | room in the store and on the disk | `QUOTA_BACKEND_BYTES`, `MIN_FREE_BYTES` | node: `writes` |
 //! | writes that wait | `MAX_QUEUED_WRITES`, the memory budget | node: `writes::queue` |
@@ -21,7 +21,7 @@ use std::time::Duration;
 pub use bellwether_base::limits::{
     MAX_KEY_BYTES, MAX_RELEASE_BYTES, MAX_RELEASE_KEYS, MAX_TXN_OPS, MAX_VALUE_BYTES,
 };
-use bellwether_node::config::Config;
+use bellwether_node::config::{Config, Memory};
 
 /// The largest request body in bytes: a value and the white space around it.
 pub const MAX_BODY_BYTES: usize = MAX_VALUE_BYTES + MAX_VALUE_BYTES / 2;
@@ -61,6 +61,8 @@ pub const MAX_REQUEST_DURATION: Duration = Duration::from_secs(120);
 /// The time for which a transfer or an endless reply may stay unread. A client that reads at all, however
 /// slowly, reads something in this time. A client that was stopped can connect again later.
 pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same while unread streams take all their memory, for a connection that reads nothing at all.
+pub const UNREAD_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
 /// The size of a request head. A key of 4 KiB takes 12 KiB percent-encoded, and the rest is for headers.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Limit of header fields in one head.
@@ -79,7 +81,7 @@ pub const H2_SMALL_FRAMES_BYTES: usize = 32 << 20;
 /// The windows of another member are larger by this factor. A stream carries at most one window in each round
 /// trip, which is then 14 MB/s at 300 ms.
 pub const H2_MEMBER_WINDOW_FACTOR: u32 = 4;
-/// The size of an HTTP/2 frame, which is read as a whole. A leader's message with many writes then fits into
+/// The size of a member's HTTP/2 frame, which is read as a whole. A leader's message with many writes then fits into
 /// one frame, instead of one frame for each 16 KiB.
 pub const H2_FRAME_BYTES: u32 = 256 << 10;
 /// Limit of concurrent requests, watches and waiting calls on one HTTP/2 connection. Clients put everything
@@ -98,6 +100,9 @@ pub(crate) const H2_PING_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Limits {
     pub max_connections: usize,
     pub reserved_connections: usize,
+    pub max_long_calls: usize,
+    /// [`Memory::buffer_bytes`]
+    pub buffer_bytes: usize,
     pub first_byte_timeout: Duration,
     pub header_read_timeout: Duration,
     pub idle_timeout: Duration,
@@ -120,6 +125,8 @@ impl Default for Limits {
         Self {
             max_connections: MAX_CONNECTIONS,
             reserved_connections: RESERVED_CONNECTIONS,
+            max_long_calls: Memory::FULL.long_calls,
+            buffer_bytes: Memory::FULL.buffer_bytes,
             first_byte_timeout: FIRST_BYTE_TIMEOUT,
             header_read_timeout: HEADER_READ_TIMEOUT,
             idle_timeout: IDLE_TIMEOUT,
@@ -139,7 +146,8 @@ impl Default for Limits {
 
 impl From<&Config> for Limits {
     fn from(config: &Config) -> Self {
-        Self { max_connections: config.max_connections, ..Self::default() }
+        let Memory { long_calls: max_long_calls, buffer_bytes, .. } = config.memory;
+        Self { max_connections: config.max_connections(), max_long_calls, buffer_bytes, ..Self::default() }
     }
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::sync::{OnceCell, Semaphore, SemaphorePermit};
 
 use bellwether_base::error::Error;
+use bellwether_node::config::Memory;
 use bellwether_node::session::ops::Pace;
 
 /// Work on more bytes than this is long. Parsing or writing this much JSON takes about a tenth of a
@@ -19,6 +20,8 @@ pub const LONG_BYTES: usize = 64 * 1024;
 pub const MAX_WAITING: usize = 256;
 /// Limit of long pages that are built at once. More would take more memory, and would not be quicker.
 const MAX_PAGES: usize = 8;
+/// A small node builds only as many pages of this size as its replies may take.
+const PAGE_BYTES: usize = 2 << 20;
 /// After this time, part of the queue has been served.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
@@ -40,16 +43,20 @@ pub struct Permit<'a>(#[expect(dead_code, reason = "held, never looked at")] Sem
 
 impl Default for LongReadQueue {
     fn default() -> Self {
-        Self {
-            running: Semaphore::new(1),
-            waiting: Semaphore::new(MAX_WAITING),
-            pages: Semaphore::new(MAX_PAGES),
-            oversized: Semaphore::new(1),
-        }
+        Self::within(&Memory::FULL)
     }
 }
 
 impl LongReadQueue {
+    pub fn within(memory: &Memory) -> Self {
+        Self {
+            running: Semaphore::new(1),
+            waiting: Semaphore::new(MAX_WAITING),
+            pages: Semaphore::new((memory.reply_bytes / PAGE_BYTES).clamp(1, MAX_PAGES)),
+            oversized: Semaphore::new(1),
+        }
+    }
+
     /// Counts a request whose work is long until the permit is dropped, or refuses the request if there are too
     /// many.
     pub fn enter(&self) -> Result<SemaphorePermit<'_>, Error> {
@@ -57,11 +64,6 @@ impl LongReadQueue {
             let why = "too many long requests are waiting".to_owned();
             Error::Overloaded { why, retry_after: RETRY_AFTER }
         })
-    }
-
-    /// Waits until another long page may be built.
-    pub async fn begin_page(&self) -> PagePermit<'_> {
-        self.pages.acquire().await.expect("nobody closes it")
     }
 
     /// Keep the result as long as the rows.
@@ -100,9 +102,20 @@ pub struct Collecting<'a> {
     turn: OnceCell<PagePermit<'a>>,
 }
 
+impl Collecting<'_> {
+    /// Waits until another long page may be built, unless this one has its turn already.
+    pub async fn take_turn(&self) {
+        self.turn.get_or_init(async || self.queue.pages.acquire().await.expect("nobody closes it")).await;
+    }
+
+    pub fn has_turn(&self) -> bool {
+        self.turn.initialized()
+    }
+}
+
 impl Pace for Collecting<'_> {
     async fn next_step(&self) {
-        self.turn.get_or_init(|| self.queue.begin_page()).await;
+        self.take_turn().await;
         self.queue.next_step().await;
     }
 }

@@ -134,9 +134,9 @@ pub struct Config {
     pub memory: Memory,
     /// `READ_CACHE_BYTES`: memory for values that were read recently. `None`: as [`Memory`] says.
     pub read_cache_bytes: Option<u64>,
-    /// `MAX_INFLIGHT_REQUESTS`, `MAX_CONNECTIONS`
-    pub max_inflight_requests: usize,
-    pub max_connections: usize,
+    /// `MAX_INFLIGHT_REQUESTS`, `MAX_CONNECTIONS`. `None`: as many as fit into the memory.
+    pub max_inflight_requests: Option<usize>,
+    pub max_connections: Option<usize>,
     /// `MAX_REQUEST_BYTES`, `MAX_TXN_OPS`: the limits of a write over etcd's API.
     pub max_request_bytes: usize,
     pub max_txn_ops: usize,
@@ -170,6 +170,14 @@ pub struct Config {
 }
 
 impl Config {
+    pub fn max_inflight_requests(&self) -> usize {
+        self.max_inflight_requests.unwrap_or(self.memory.requests)
+    }
+
+    pub fn max_connections(&self) -> usize {
+        self.max_connections.unwrap_or(self.memory.connections)
+    }
+
     /// Whether `PORT` is only for members, because clients have URLs of their own.
     pub fn separates_clients(&self) -> bool {
         !self.listeners.client_urls.is_empty()

@@ -19,6 +19,12 @@ const WATCH_BYTES: usize = 500;
 /// The number of watches that even a small node allows. Unlike a cache, watches do not fill their share by
 /// themselves, so it is not set aside for them.
 const MIN_WATCHES: usize = 100_000;
+/// The memory of a connection with a small request.
+const CONNECTION_BYTES: usize = 48 * 1024;
+/// The memory of a small request, or of a stream, that shares its connection.
+const CALL_BYTES: usize = 24 * 1024;
+/// HTTP/2 allows no smaller frames.
+const MIN_BUFFER_BYTES: usize = 16 * 1024;
 
 /// The most memory that each part of a node may take, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,9 +41,9 @@ pub struct Memory {
     /// Encoded events that watchers have not taken yet. A watcher that is further behind reads from the
     /// store.
     pub watch_bytes: usize,
-    /// Bodies of requests over plain HTTP that are still arriving.
+    /// Bodies of requests, from their arrival until they are answered.
     pub body_bytes: usize,
-    /// Replies over plain HTTP that clients have not read yet.
+    /// Replies that clients have not read yet. The messages of streams may take as much again.
     pub reply_bytes: usize,
     /// The keys and values of one page of `/v1`.
     pub page_bytes: usize,
@@ -48,6 +54,16 @@ pub struct Memory {
     pub history_revisions: usize,
     /// The number of watches: as many as fit into a quarter of the memory.
     pub watches: usize,
+    /// The number of connections, unless `MAX_CONNECTIONS` is set: as many as fit into half of the memory.
+    pub connections: usize,
+    /// The number of requests at once, unless `MAX_INFLIGHT_REQUESTS` is set.
+    pub requests: usize,
+    /// The number of streams, downloads and waiting calls.
+    pub long_calls: usize,
+    /// The largest frame of a client's connection. Its buffers grow to about this size, and never shrink.
+    pub buffer_bytes: usize,
+    /// A request that needs more than this at once can never be served.
+    pub request_bytes: usize,
     /// Rows that backups and snapshots read ahead. They get what the other parts leave.
     pub read_ahead_bytes: usize,
 }
@@ -72,6 +88,11 @@ impl Memory {
         history_revisions: 5_000_000,
         // A gigabyte, which a machine can usually spare. A higher limit of memory allows more.
         watches: 2_000_000,
+        connections: 8192,
+        requests: 4096,
+        long_calls: 16 * 1024,
+        buffer_bytes: 256 * 1024,
+        request_bytes: usize::MAX,
         // Each doubling gains less than the one before.
         read_ahead_bytes: 64 * MIB,
     };
@@ -101,6 +122,11 @@ impl Memory {
             range_bytes: if limit == usize::MAX { full.range_bytes } else { free / 16 },
             history_revisions: full.history_revisions.min(free / 8 / REVISION_BYTES),
             watches: if limit == usize::MAX { full.watches } else { MIN_WATCHES.max(free / 4 / WATCH_BYTES) },
+            connections: full.connections.min(free / 2 / CONNECTION_BYTES),
+            requests: full.requests.min(free / 2 / CALL_BYTES),
+            long_calls: full.long_calls.min(free / 2 / CALL_BYTES),
+            buffer_bytes: (free / 8192).clamp(MIN_BUFFER_BYTES, full.buffer_bytes),
+            request_bytes: if limit == usize::MAX { full.request_bytes } else { free },
             read_ahead_bytes: 0,
         };
         Ok(Self { read_ahead_bytes: full.read_ahead_bytes.min(limit - others.total()), ..others })
@@ -152,7 +178,8 @@ mod tests {
     fn with_much_memory_or_no_limit_the_sizes_are_full() {
         assert_eq!(Memory::within(None), Ok(Memory::FULL));
         let much = Memory::within(Some(4 << 30)).expect("enough");
-        assert_eq!(Memory { range_bytes: usize::MAX, watches: Memory::FULL.watches, ..much }, Memory::FULL);
+        let Memory { range_bytes, request_bytes, watches, .. } = Memory::FULL;
+        assert_eq!(Memory { range_bytes, request_bytes, watches, ..much }, Memory::FULL);
     }
 
     #[test]

@@ -189,9 +189,10 @@ pub struct Settings {
     #[arg(long, env = "BELLWETHER_READ_CACHE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>)]
     pub read_cache_bytes: Option<u64>,
 
-    /// The maximum number of requests in progress. Further requests get status 429
-    #[arg(long, env = "BELLWETHER_MAX_INFLIGHT_REQUESTS", value_name = "N", default_value_t = 4096)]
-    pub max_inflight_requests: usize,
+    /// The maximum number of requests in progress. Further requests get status 429 [default: 4096, or less in
+    /// a container with little memory]
+    #[arg(long, env = "BELLWETHER_MAX_INFLIGHT_REQUESTS", value_name = "N")]
+    pub max_inflight_requests: Option<usize>,
 
     /// The maximum size of a write over etcd's API, measured as in etcd: the encoded request
     #[arg(long, env = "BELLWETHER_MAX_REQUEST_BYTES", value_name = "BYTES", value_parser = units::bytes::<usize>, default_value_t = MAX_REQUEST_BYTES)]
@@ -212,9 +213,9 @@ pub struct Settings {
     pub cors_origins: String,
 
     /// The maximum number of open connections, including idle ones. Further connections get status 503 and
-    /// are closed
-    #[arg(long, env = "BELLWETHER_MAX_CONNECTIONS", value_name = "N", default_value_t = 8192)]
-    pub max_connections: usize,
+    /// are closed [default: 8192, or less in a container with little memory]
+    #[arg(long, env = "BELLWETHER_MAX_CONNECTIONS", value_name = "N")]
+    pub max_connections: Option<usize>,
 
     /// The minimum of free disk space. Below it, writes that grow the data are refused
     #[arg(long, env = "BELLWETHER_MIN_FREE_BYTES", value_name = "BYTES", value_parser = units::bytes::<u64>, default_value_t = free_space::RESERVE_BYTES)]

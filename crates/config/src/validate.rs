@@ -217,11 +217,15 @@ impl Settings {
         check.range("SERVING_THREADS", self.serving_threads.unwrap_or_default() as u64, SERVING_THREADS);
         check.range("LOG_SEGMENT_BYTES", self.log_segment_bytes, LOG_SEGMENT_BYTES);
         check.range("SNAPSHOT_EVERY_ENTRIES", self.snapshot_every_entries, 1..=u64::MAX);
-        check.range("MAX_INFLIGHT_REQUESTS", self.max_inflight_requests as u64, MAX_INFLIGHT);
+        if let Some(requests) = self.max_inflight_requests {
+            check.range("MAX_INFLIGHT_REQUESTS", requests as u64, MAX_INFLIGHT);
+        }
         check.range("REPLICATION_DELAY_MS", self.replication_delay_ms, REPLICATION_DELAY_MS);
         check.range("MAX_REQUEST_BYTES", self.max_request_bytes as u64, MAX_REQUEST_BYTES);
         check.range("MAX_TXN_OPS", self.max_txn_ops as u64, MAX_TXN_OPS);
-        check.range("MAX_CONNECTIONS", self.max_connections as u64, MAX_CONNECTIONS);
+        if let Some(connections) = self.max_connections {
+            check.range("MAX_CONNECTIONS", connections as u64, MAX_CONNECTIONS);
+        }
     }
 
     fn config(
@@ -472,7 +476,7 @@ mod tests {
         assert_eq!(config.port, 4000);
         assert!(config.peers.is_empty());
         assert_eq!(config.data_dir, Path::new("./bellwether-data/node-1"));
-        assert!(config.max_connections >= 5000, "5,000 idle clients must fit");
+        assert!(config.max_connections() >= 5000, "5,000 idle clients must fit");
     }
 
     #[test]

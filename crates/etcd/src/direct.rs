@@ -20,13 +20,15 @@ use tonic::Status;
 use tower::ServiceExt;
 
 use super::range::RangeReply;
-use super::{Api, Result};
+use super::{Api, Refused, Result};
 use crate::calls;
 use bellwether_api::credentials::OwnedHead;
+use bellwether_api::memory::ArrivingBody;
 use bellwether_api::policy::Call;
 use bellwether_api::{ReplyBody, RequestBody};
 use bellwether_base::env::net::Remote;
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
+use bellwether_node::Budget;
 
 /// The size of a message's flag and length.
 pub(super) const PREFIX_BYTES: usize = 5;
@@ -34,8 +36,8 @@ pub(super) const PREFIX_BYTES: usize = 5;
 /// buffer for the next read.
 const COPIED_BYTES: usize = 4096;
 /// The only flag that this module reads.
-const NOT_COMPRESSED: u8 = 0;
-const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
+pub(super) const NOT_COMPRESSED: u8 = 0;
+pub(super) const GRPC: HeaderValue = HeaderValue::from_static("application/grpc");
 const OK: HeaderValue = HeaderValue::from_static("0");
 
 /// The calls that take the fast path.
@@ -87,10 +89,13 @@ impl Direct {
         let (parts, mut body) = request.into_parts();
         async move {
             let most = self.api.max_message_bytes();
-            let Ok(read) = read(&mut body, most).await else {
-                return refused(Status::cancelled("the request body ended early"));
+            let (read, held) = match read(&mut body, most, &self.api.common.budgets.bodies).await {
+                Ok(arrived) => arrived.finish(),
+                Err(status) => return refused(status),
             };
             let (Some(call), Some(message)) = (find(parts.uri.path()), plain_message(&read, most)) else {
+                // The router counts the body again.
+                drop(held);
                 return self.by_router(parts, read, body).await;
             };
             let remote = self.remote.or_else(|| parts.extensions.get().cloned());
@@ -121,24 +126,24 @@ impl Direct {
 }
 
 /// Reads the body to its end. Stops early if the body is larger than a message may be.
-async fn read<B: RequestBody>(body: &mut B, max_bytes: usize) -> Result<Bytes, B::Error> {
-    let (mut whole, mut parts) = (Bytes::new(), BytesMut::new());
+async fn read(
+    body: &mut impl RequestBody,
+    max_bytes: usize,
+    bodies: &Budget,
+) -> Result<ArrivingBody, Status> {
+    let mut arrived = ArrivingBody::default();
     while !body.is_end_stream()
+        && arrived.bytes() <= PREFIX_BYTES + max_bytes
         && let Some(frame) = body.frame().await
     {
-        let Ok(data) = frame?.into_data() else { continue };
-        if whole.is_empty() && parts.is_empty() {
-            // Most messages arrive in one piece.
-            whole = if data.len() <= COPIED_BYTES { Bytes::copy_from_slice(&data) } else { data };
-            continue;
-        }
-        parts.extend_from_slice(&std::mem::take(&mut whole));
-        parts.extend_from_slice(&data);
-        if parts.len() > max_bytes {
-            break;
-        }
+        let frame = frame.map_err(|_| Status::cancelled("the request body ended early"))?;
+        let Ok(data) = frame.into_data() else { continue };
+        let is_copied = arrived.bytes() == 0 && data.len() <= COPIED_BYTES;
+        arrived
+            .push(if is_copied { Bytes::copy_from_slice(&data) } else { data }, bodies)
+            .map_err(Refused::from)?;
     }
-    Ok(if parts.is_empty() { whole } else { parts.freeze() })
+    Ok(arrived)
 }
 
 /// The message, if the body is a single message that is uncompressed and not too large.
@@ -161,7 +166,7 @@ async fn unary<Q: Message + Default, T: Message, F: Future<Output = Result<T>>>(
         Ok(message) => api.handle_call(call, kept.head(), message, work).await,
         Err(error) => Err(Status::internal(error.to_string())),
     };
-    answer.and_then(|reply| whole(kept.headers, &reply)).unwrap_or_else(refused)
+    answer.and_then(|reply| whole(api, kept.headers, &reply)).unwrap_or_else(refused)
 }
 
 /// Answers a range, whose reply may be sent while it is read.
@@ -173,7 +178,7 @@ async fn range(api: &Api, call: &'static Call, kept: OwnedHead, message: Bytes) 
         Err(error) => Err(Status::internal(error.to_string())),
     };
     match answer {
-        Ok(RangeReply::Whole(reply)) => whole(kept.headers, &reply).unwrap_or_else(refused),
+        Ok(RangeReply::Whole(reply)) => whole(api, kept.headers, &reply).unwrap_or_else(refused),
         Ok(RangeReply::Streamed(reply)) => {
             succeeded(kept.headers, ReplyBody::Transfer(reply.into_body(trailers())))
         }
@@ -182,14 +187,14 @@ async fn range(api: &Api, call: &'static Call, kept: OwnedHead, message: Bytes) 
 }
 
 /// A reply that is sent in one piece. `recycled` is explained at [`succeeded`].
-fn whole(recycled: HeaderMap, reply: &impl Message) -> Result<Response<ReplyBody>, Status> {
+fn whole(api: &Api, recycled: HeaderMap, reply: &impl Message) -> Result<Response<ReplyBody>, Status> {
     let length = reply.encoded_len();
     let Ok(prefix) = u32::try_from(length) else {
         return Err(Status::resource_exhausted("the reply is larger than gRPC's four gigabytes"));
     };
     let mut frame = begin_frame(prefix, length);
     reply.encode(&mut frame).map_err(|error| Status::internal(error.to_string()))?;
-    Ok(succeeded(recycled, ReplyBody::message(frame.freeze(), trailers())))
+    Ok(succeeded(recycled, ReplyBody::message(api.common.budgets.replies.count(frame.freeze()), trailers())))
 }
 
 /// A buffer with the prefix of a message of `length` bytes, and with `room` for the bytes that follow in it.

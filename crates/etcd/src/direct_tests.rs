@@ -19,11 +19,13 @@ async fn direct() -> Direct {
     let node = leading_node().await;
     let admission = Admission::of(&node);
     let session = node.session(Caller::Anybody);
+    let budgets = bellwether_api::memory::Budgets::of(&session);
     crate::services(
         session,
         admission.into(),
+        bellwether_api::admission::LongCalls::of(&node),
         Default::default(),
-        Default::default(),
+        budgets.into(),
         &mut Default::default(),
     )
     .0

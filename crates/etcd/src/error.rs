@@ -73,7 +73,9 @@ pub enum Refused {
     BadVersion,
     #[error("RangeStream does not support {0}")]
     CannotStream(&'static str),
-    #[error("the reply is larger than gRPC's four gigabytes: ask for fewer rows, with limit")]
+    #[error(
+        "the reply is too large for gRPC's four gigabytes or this node's memory: ask for fewer rows, with limit"
+    )]
     ReplyTooLarge,
     /// A message that says more than etcd's: the reason, and what to do.
     #[error("{0}")]

@@ -94,7 +94,9 @@ async fn services() -> Direct {
     session.put(put, None, WriteOptions::committed(LISTENING_TIME)).await.expect("written");
 
     let admission = Admission::of(&node).into();
-    crate::services(session, admission, Default::default(), Default::default(), &mut Default::default()).0
+    let long_calls = bellwether_api::admission::LongCalls::of(&node);
+    let budgets = bellwether_api::memory::Budgets::of(&session).into();
+    crate::services(session, admission, long_calls, Default::default(), budgets, &mut Default::default()).0
 }
 
 #[test]

@@ -1,16 +1,21 @@
 //! The KV service.
 
-use tonic::Request;
+use axum::body::Body;
+use axum::extract::State;
+use prost::Message;
+use tonic::{Request, Status, Streaming};
 
 use super::long_calls::ResponseStream;
+use super::streaming::{self, Framing};
 use super::{Api, Refused, Result, RpcResult, check, convert};
+use bellwether_api::working_memory::Need;
 use bellwether_etcd_api::etcdserverpb::kv_server::Kv as Service;
 use bellwether_etcd_api::etcdserverpb::request_op::Request as Operation;
 use bellwether_etcd_api::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, TxnRequest, TxnResponse,
 };
-use bellwether_node::session::ops::{Deleted, PutDone};
+use bellwether_node::session::ops::{Deleted, KeyRange, PutDone, RangeQuery};
 
 pub(crate) struct Kv(pub Api);
 
@@ -42,36 +47,77 @@ impl Service for Kv {
     }
 }
 
+/// Serves [`Kv::range_stream`] without the buffer of the generated service.
+pub(crate) async fn range_stream(
+    State(api): State<Api>,
+    request: http::Request<Body>,
+) -> http::Response<Body> {
+    streaming::serve(api, request, Framing::OneByOne, open_range_stream).await
+}
+
+async fn open_range_stream(
+    api: Api,
+    request: Request<Streaming<RangeRequest>>,
+) -> RpcResult<ResponseStream<RangeStreamResponse>> {
+    let (metadata, extensions, mut messages) = request.into_parts();
+    let message = messages.message().await?.ok_or_else(|| Status::internal("the request has no message"))?;
+    Kv(api).range_stream(Request::from_parts(metadata, extensions, message)).await
+}
+
 impl Api {
+    /// Returns the reply once there is room to encode it.
+    async fn with_room<T: Message>(&self, reply: T) -> Result<T> {
+        self.common.budgets.room_for_reply(|| reply.encoded_len()).await;
+        Ok(reply)
+    }
+
     pub(crate) async fn put(&self, request: PutRequest) -> Result<PutResponse> {
         check::put(&request)?;
         self.check_size(&request)?;
         let written = self.session.put(convert::put(request), None, self.write_options()).await?;
         let (PutDone { revision, previous, .. }, at) = written.applied()?;
-        Ok(convert::put_response(self.header_in_term(revision, at.term), previous))
+        self.with_room(convert::put_response(self.header_in_term(revision, at.term), previous)).await
     }
 
     pub(crate) async fn delete_range(&self, request: DeleteRangeRequest) -> Result<DeleteRangeResponse> {
         check::delete_range(&request)?;
         self.check_size(&request)?;
-        let written = self.session.delete(convert::delete_range(request), None, self.write_options()).await?;
+        let delete = convert::delete_range(request);
+        let _memory = if delete.prev_kv && !matches!(delete.range, KeyRange::One(_)) {
+            let previous = RangeQuery { range: delete.range.clone(), ..RangeQuery::default() };
+            Some(Box::pin(self.reserve_for(previous, &self.common.budgets.with_quorum)).await?)
+        } else {
+            None
+        };
+
+        let written = self.session.delete(delete, None, self.write_options()).await?;
         let (Deleted { revision, deleted, previous }, at) = written.applied()?;
-        Ok(convert::delete_response(self.header_in_term(revision, at.term), deleted, previous))
+        self.with_room(convert::delete_response(self.header_in_term(revision, at.term), deleted, previous))
+            .await
     }
 
     pub(crate) async fn txn(&self, request: TxnRequest) -> Result<TxnResponse> {
         check::txn(&request, self.session.config().max_txn_ops)?;
-        if only_reads(&request) {
-            // Nothing needs replication. This member's store answers the transaction, like a range.
-            let options = self.read_options(is_serializable(&request));
-            let done =
-                self.session.read_txn(convert::txn(request), &*self.common.long_reads, options).await?;
-            return Ok(convert::txn_response(self.header(done.revision), done));
+        let (only_reads, is_serializable) = (only_reads(&request), is_serializable(&request));
+        if !only_reads {
+            self.check_size(&request)?;
         }
-        self.check_size(&request)?;
-        let written = self.session.txn(convert::txn(request), self.write_options()).await?;
-        let (done, at) = written.applied()?;
-        Ok(convert::txn_response(self.header_in_term(done.revision, at.term), done))
+
+        let (txn, long_reads, budgets) =
+            (convert::txn(request), &*self.common.long_reads, &self.common.budgets);
+        let need = Need::of_txn(&self.session, &txn, long_reads).await.ok_or(Refused::ReplyTooLarge)?;
+        let memory = if is_serializable { &budgets.local } else { &budgets.with_quorum };
+        let _memory = memory.reserve(need, self.timeout()).await?;
+
+        let reply = if only_reads {
+            // Nothing needs replication. This member's store answers the transaction, like a range.
+            let done = self.session.read_txn(txn, long_reads, self.read_options(is_serializable)).await?;
+            convert::txn_response(self.header(done.revision), done)
+        } else {
+            let (done, at) = self.session.txn(txn, self.write_options()).await?.applied()?;
+            convert::txn_response(self.header_in_term(done.revision, at.term), done)
+        };
+        self.with_room(reply).await
     }
 
     pub(crate) async fn compact(&self, request: CompactionRequest) -> Result<CompactionResponse> {

@@ -109,6 +109,9 @@ impl Api {
         let header = self.header(revision);
         Ok(match lease {
             Some(LeaseState { left_s: ttl, ttl_s: granted_ttl, keys }) => {
+                // The read has given up its turn, so any number of them could wait here with their keys.
+                let bytes = keys.iter().map(|key| key.len() + 2).sum();
+                self.common.budgets.replies.empty_reservation().grow_to(bytes)?;
                 LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys }
             }
             None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() },

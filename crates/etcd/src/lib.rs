@@ -23,6 +23,7 @@ pub mod calls;
 mod check;
 mod cluster;
 mod convert;
+mod counted;
 mod direct;
 mod election;
 mod error;
@@ -41,14 +42,17 @@ pub mod metrics;
 mod pipeline;
 mod range;
 mod reflection;
+mod streaming;
 pub mod takeover;
 mod watch;
 
+use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::body::Body;
+use axum::routing::any;
 use http::{HeaderMap, HeaderName};
 use prometheus_client::registry::Registry;
 use prost::Message;
@@ -60,6 +64,7 @@ use self::pipeline::SpareSlots;
 use bellwether_api::admission::{Admission, LongCalls, Permit};
 use bellwether_api::credentials::{self, Head, OwnedHead};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::memory::Budgets;
 use bellwether_api::policy::{AccessLevel, Call};
 use bellwether_base::error::Error;
 use bellwether_base::metrics::RequestLabels;
@@ -110,6 +115,7 @@ struct Common {
     admission: Arc<Admission>,
     long_calls: LongCalls,
     long_reads: Arc<LongReadQueue>,
+    budgets: Arc<Budgets>,
     spare_slots: SpareSlots,
     /// Whether these services answer the JSON gateway.
     over_json: bool,
@@ -124,21 +130,28 @@ pub fn services(
     admission: Arc<Admission>,
     long_calls: LongCalls,
     long_reads: Arc<LongReadQueue>,
+    budgets: Arc<Budgets>,
     registry: &mut Registry,
 ) -> (Direct, axum::Router) {
     metrics::register(&session, registry);
 
     let spare_slots = SpareSlots::new();
     let api = |over_json| {
-        let spare_slots = spare_slots.clone();
+        let (budgets, spare_slots) = (budgets.clone(), spare_slots.clone());
         let (admission, long_calls, long_reads) = (admission.clone(), long_calls.clone(), long_reads.clone());
         let call_metrics = CallTable::new(CALLS.len());
-        let common = Common { admission, long_calls, long_reads, spare_slots, over_json, call_metrics };
+        let common =
+            Common { admission, long_calls, long_reads, budgets, spare_slots, over_json, call_metrics };
         Api { session: session.clone(), common: Arc::new(common) }
     };
     let gateway = api(true);
     let behind_gateway = Direct::new(gateway.clone(), routes(gateway.clone())).into_router();
-    let gateway = gateway::router(behind_gateway, session.workers().clone(), gateway.max_message_bytes());
+    let gateway = gateway::router(
+        behind_gateway,
+        session.workers().clone(),
+        budgets.clone(),
+        gateway.max_message_bytes(),
+    );
     let api = api(false);
     let services = routes(api.clone());
     (Direct::new(api, services.clone()), services.merge(gateway))
@@ -164,9 +177,11 @@ fn routes(api: Api) -> axum::Router {
     let auth = compressed!(AuthServer::new(auth::Auth(api.clone())), most);
     let cluster = compressed!(ClusterServer::new(cluster::Cluster(api.clone())), most);
     let maintenance = compressed!(MaintenanceServer::new(maintenance::Maintenance(api.clone())), most);
+    let (for_requests, for_replies) = (api.common.clone(), api.common.clone());
     axum::Router::new()
         .route_service("/etcdserverpb.KV/{*rpc}", kv)
-        .route_service("/etcdserverpb.Watch/{*rpc}", watch::service(api.clone()))
+        .route("/etcdserverpb.KV/RangeStream", any(kv::range_stream).with_state(api.clone()))
+        .route("/etcdserverpb.Watch/{*rpc}", any(watch::serve).with_state(api.clone()))
         .route_service("/etcdserverpb.Lease/{*rpc}", lease)
         .route_service("/v3lockpb.Lock/{*rpc}", lock)
         .route_service("/v3electionpb.Election/{*rpc}", election)
@@ -176,8 +191,12 @@ fn routes(api: Api) -> axum::Router {
         .route_service("/grpc.health.v1.Health/{*rpc}", HealthServer::new(health::Health(api)))
         .merge(reflection::router())
         .layer(axum::middleware::map_request(calls::name_call))
-        .layer(axum::middleware::map_request(match_request_compression))
-        .layer(axum::middleware::map_response(async |response| error::map_too_large_status(response)))
+        .layer(axum::middleware::map_request(move |request| {
+            ready(counted::request(match_request_compression(request), &for_requests))
+        }))
+        .layer(axum::middleware::map_response(move |response| {
+            ready(counted::reply(error::map_too_large_status(response), &for_replies))
+        }))
 }
 
 impl Api {
@@ -355,7 +374,7 @@ fn timeout_of(headers: &HeaderMap) -> Option<Duration> {
 
 /// Compresses a reply only if its request was compressed, as in etcd. A client that merely accepts gzip gets
 /// uncompressed replies.
-async fn match_request_compression(mut request: http::Request<Body>) -> http::Request<Body> {
+fn match_request_compression(mut request: http::Request<Body>) -> http::Request<Body> {
     if !request.headers().contains_key(ENCODING) {
         request.headers_mut().remove(ACCEPTED_ENCODINGS);
     }

@@ -12,10 +12,14 @@
 //! other, are the encoding of both messages merged. So each part of a long reply is an encoded
 //! `RangeResponse` with some of the rows.
 //!
+//! Any number of ranges may begin at once, but only a few grow beyond their first rows, and only while there is room for
+//! more replies. A sorted range holds all its rows, so it waits for their memory first.
+//!
 //! [`Api::range_stream`] is `RangeStream` of etcd 3.7: the same steps, each in its own message.
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use bytes::Bytes;
@@ -30,13 +34,16 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::direct::begin_frame;
-use super::{Api, Refused, Result, check, convert};
+use super::{Api, Common, Refused, Result, check, convert};
 use bellwether_api::limits::MAX_REQUEST_DURATION;
-use bellwether_api::long_reads::{LongReadQueue, PagePermit};
+use bellwether_api::long_reads::Collecting;
+use bellwether_api::working_memory::{Need, Share, WorkingMemory};
+use bellwether_base::error::Error;
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use bellwether_etcd_api::mvccpb;
-use bellwether_node::session::ops::{KeyValue, Pace, RangeRead};
+use bellwether_node::Budget;
+use bellwether_node::session::ops::{KeyValue, Pace, RangeQuery, RangeRead};
 
 /// A reply with more bytes of rows than this is sent while it is read. Up to this many bytes are held twice
 /// for a moment, which is less than a request may hold.
@@ -45,6 +52,9 @@ const STREAMED_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = size_of::<mvccpb::KeyValue>();
 /// A reply that takes more memory than this grows only while it has a turn.
 const SHORT_BYTES: usize = 8 << 10;
+/// A sorted range with at most this limit, such as that of a lock, is not measured beforehand.
+const FEW_SORTED_ROWS: usize = 16;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Keys in the first part of a streamed range, as in etcd: a client can begin without waiting for more.
 const FIRST_PART_KEYS: usize = 10;
 
@@ -82,11 +92,16 @@ impl PartialRange {
     }
 
     /// Waits until more rows may be read. Otherwise the replies of all clients would grow side by side.
-    async fn next_step<'a>(&self, long_reads: &'a LongReadQueue, turn: &mut Option<PagePermit<'a>>) {
-        if turn.is_none() && self.bytes + self.reply.kvs.len() * ROW_BYTES > SHORT_BYTES {
-            *turn = Some(long_reads.begin_page().await);
+    async fn next_step(&self, api: &Api, turn: &Collecting<'_>) -> Result<()> {
+        let Common { long_reads, budgets, .. } = &*api.common;
+        let bytes = self.bytes + self.reply.kvs.len() * ROW_BYTES;
+        if !turn.has_turn() && bytes > SHORT_BYTES {
+            let _held = budgets.first_rows.charge(bytes);
+            turn.take_turn().await;
+            api.room_in([&budgets.replies]).await?;
         }
         long_reads.next_step().await;
+        Ok(())
     }
 
     fn whole(self) -> RangeResponse {
@@ -98,18 +113,19 @@ impl PartialRange {
 impl Api {
     /// Reads the whole reply, unless it is too long for the memory of this node.
     pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        let mut partial = PartialRange::new(self, self.begin_range(request).await?);
-        let mut turn = None;
+        let (read, _memory) = self.begin_whole(request).await?;
+        let (mut partial, turn) = (PartialRange::new(self, read), self.common.long_reads.collecting());
         while partial.step()? {
             self.require_room_for(&partial)?;
-            partial.next_step(&self.common.long_reads, &mut turn).await;
+            partial.next_step(self, &turn).await?;
         }
         Ok(partial.whole())
     }
 
     /// Returns the whole reply if it is short, and otherwise a reply that is sent while it is read.
     pub(crate) async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
-        let mut partial = PartialRange::new(self, self.begin_range(request).await?);
+        let (read, _memory) = self.begin_whole(request).await?;
+        let mut partial = PartialRange::new(self, read);
         if partial.step()? {
             // On the heap: most calls have been answered before this line, and all of them would carry this
             // state.
@@ -119,9 +135,9 @@ impl Api {
     }
 
     async fn continue_range(&self, mut partial: PartialRange) -> Result<RangeReply> {
-        let mut turn = None;
+        let turn = self.common.long_reads.collecting();
         loop {
-            partial.next_step(&self.common.long_reads, &mut turn).await;
+            partial.next_step(self, &turn).await?;
             if !partial.step()? {
                 return Ok(RangeReply::Whole(partial.whole()));
             }
@@ -130,9 +146,9 @@ impl Api {
             {
                 // To measure millions of keys takes seconds, and no more memory.
                 drop(turn);
-                let (long_reads, permit) = (self.common.long_reads.clone(), self.common.long_calls.enter()?);
-                let streamed =
-                    StreamedRange::new(partial.reply, partial.read, rest, long_reads, permit).await?;
+                let _held = self.common.budgets.replies.charge(partial.bytes);
+                let (common, permit) = (self.common.clone(), self.common.long_calls.enter()?);
+                let streamed = StreamedRange::new(partial.reply, partial.read, rest, common, permit).await?;
                 return Ok(RangeReply::Streamed(Box::new(streamed)));
             }
             // A sorted range is built whole, and its JSON takes several times its size.
@@ -146,6 +162,46 @@ impl Api {
     fn require_room_for(&self, partial: &PartialRange) -> Result<()> {
         let fits = partial.bytes <= self.session.config().memory.range_bytes;
         if fits { Ok(()) } else { Err(Refused::ReplyTooLarge) }
+    }
+
+    /// Waits until all these budgets have room at once, or refuses the read at its timeout.
+    async fn room_in<const N: usize>(&self, budgets: [&Budget; N]) -> Result<()> {
+        let waiting = async {
+            while let Some(budget) = budgets.iter().find(|budget| budget.is_exceeded()) {
+                budget.room().await;
+            }
+        };
+        tokio::time::timeout(self.timeout(), waiting).await.map_err(|_| {
+            let why = "too many long replies have not been read".to_owned();
+            Error::Overloaded { why, retry_after: RETRY_AFTER }.into()
+        })
+    }
+
+    /// Waits until the memory for all rows of this query is free.
+    pub(crate) async fn reserve_for<'a>(
+        &self,
+        query: RangeQuery,
+        memory: &'a WorkingMemory,
+    ) -> Result<Share<'a>> {
+        let need = Need::of_reads(&self.session, vec![query], &self.common.long_reads).await;
+        Ok(memory.reserve(need.ok_or(Refused::ReplyTooLarge)?, self.timeout()).await?)
+    }
+
+    /// Begins a read whose rows are collected, once there is room for its first step.
+    async fn begin_whole(&self, request: RangeRequest) -> Result<(RangeRead, Option<Share<'_>>)> {
+        let is_few = usize::try_from(request.limit).is_ok_and(|limit| (1..=FEW_SORTED_ROWS).contains(&limit));
+        let is_sorted = request.sort_target() != SortTarget::Key && !request.range_end.is_empty();
+        let sorted = (is_sorted && !is_few).then(|| Box::new(convert::range(request.clone())));
+        let read = self.begin_range(request).await?;
+
+        let budgets = &self.common.budgets;
+        if let Some(query) = sorted {
+            return Ok((read, Some(Box::pin(self.reserve_for(*query, &budgets.local)).await?)));
+        }
+        if budgets.first_rows.holds_up(&read) || budgets.replies.holds_up(&read) {
+            Box::pin(self.room_in([&budgets.first_rows, &budgets.replies])).await?;
+        }
+        Ok((read, None))
     }
 
     async fn begin_range(&self, request: RangeRequest) -> Result<RangeRead> {
@@ -170,11 +226,13 @@ impl Api {
             let mut has_more = true;
             let mut is_first = true;
             while has_more {
+                room_for_step(&self.common, &read).await;
                 let mut part = RangeResponse::default();
                 has_more = read.step(|kv| part.kvs.push(kv.into())).map_err(Refused::from)?;
                 if std::mem::take(&mut is_first) && part.kvs.len() > FIRST_PART_KEYS {
                     let rest = part.kvs.split_off(FIRST_PART_KEYS);
                     let first = RangeResponse { kvs: std::mem::replace(&mut part.kvs, rest), ..RangeResponse::default() };
+                    let _held = self.common.budgets.streams.charge(part.encoded_len());
                     yield streamed(first);
                 }
                 if !has_more {
@@ -188,6 +246,12 @@ impl Api {
                 self.common.long_reads.next_step().await;
             }
         }
+    }
+}
+
+async fn room_for_step(common: &Common, read: &RangeRead) {
+    if common.budgets.streams.holds_up(read) {
+        common.budgets.streams.room().await;
     }
 }
 
@@ -240,7 +304,7 @@ pub(crate) struct StreamedRange {
     /// The bytes that the prefix has announced for the rows of `rest`.
     rest_bytes: usize,
     last: RangeResponse,
-    long_reads: Arc<LongReadQueue>,
+    common: Arc<Common>,
     permit: OwnedSemaphorePermit,
 }
 
@@ -250,12 +314,12 @@ impl StreamedRange {
         first: RangeResponse,
         mut measured: RangeRead,
         rest: RangeRead,
-        long_reads: Arc<LongReadQueue>,
+        common: Arc<Common>,
         permit: OwnedSemaphorePermit,
     ) -> Result<Self> {
         let mut rest_bytes = 0;
         while measured.measure(|kv, value_len| rest_bytes += row_length(kv, value_len))? {
-            long_reads.next_step().await;
+            common.long_reads.next_step().await;
         }
         let (count, more) = summary(&measured);
         let last = RangeResponse { count, more, ..RangeResponse::default() };
@@ -263,13 +327,20 @@ impl StreamedRange {
         let length = u32::try_from(bytes).map_err(|_| Refused::ReplyTooLarge)?;
         let mut begins = begin_frame(length, first.encoded_len());
         first.encode(&mut begins).map_err(|_| Refused::ReplyTooLarge)?;
-        Ok(Self { first: begins.freeze(), rest, rest_bytes, last, long_reads, permit })
+        Ok(Self {
+            first: common.budgets.replies.count(begins.freeze()),
+            rest,
+            rest_bytes,
+            last,
+            common,
+            permit,
+        })
     }
 
     /// The body, followed by `trailers`. The body fails if a row cannot be read; the client then sees a
     /// message that breaks off.
     pub(crate) fn into_body(self, trailers: HeaderMap) -> Body {
-        let Self { first, mut rest, rest_bytes, last, long_reads, permit } = self;
+        let Self { first, mut rest, rest_bytes, last, common, permit } = self;
         let frames: Frames = Box::pin(async_stream::try_stream! {
             let _permit = permit;
             // Compaction waits for this read as long as for any other request. After that it may end the read.
@@ -278,16 +349,18 @@ impl StreamedRange {
             let mut has_more = true;
             let mut sent_bytes = 0;
             while has_more {
-                long_reads.next_step().await;
+                common.long_reads.next_step().await;
                 if waited_for.take_if(|until| *until <= Instant::now()).is_some() {
                     rest.give_way();
                 }
+                room_for_step(&common, &rest).await;
                 let mut part = RangeResponse::default();
                 has_more = rest.step(|kv| part.kvs.push(kv.into())).map_err(axum::Error::new)?;
                 if !part.kvs.is_empty() {
-                    let encoded = part.encode_to_vec();
+                    // The rows are freed before the client reads them.
+                    let encoded = std::mem::take(&mut part).encode_to_vec();
                     sent_bytes += encoded.len();
-                    yield Frame::data(Bytes::from(encoded));
+                    yield Frame::data(common.budgets.streams.count(encoded.into()));
                 }
             }
             debug_assert_eq!(sent_bytes, rest_bytes, "the index has the lengths of the rows");

@@ -9,19 +9,17 @@
 //! wire is the same as etcd's.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 
 use axum::body::Body;
+use axum::extract::State;
 use bytes::Bytes;
 use futures::Stream;
-use tonic::server::Grpc;
 use tonic::{Request, Status, Streaming};
-use tonic_prost::ProstCodec;
-use tower::Service;
 
 use super::error::code_name;
 use super::long_calls::ResponseStream;
-use super::{Api, GZIP, Refused, RpcResult};
+use super::streaming::{self, Framing};
+use super::{Api, Refused, RpcResult};
 use bellwether_api::credentials::OwnedHead;
 use bellwether_base::error::Error;
 use bellwether_base::types::Revision;
@@ -59,25 +57,9 @@ pub(crate) struct Response {
     events: Vec<Bytes>,
 }
 
-/// The service for the router. The generated service would encode the events again for each watcher.
-pub(crate) fn service(
-    api: Api,
-) -> impl Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible, Future: Send + 'static>
-+ Clone
-+ Send
-+ Sync
-+ 'static {
-    tower::service_fn(move |request| {
-        let api = api.clone();
-        async move {
-            let codec = ProstCodec::<Response, WatchRequest>::default();
-            let grpc = Grpc::new(codec).accept_compressed(GZIP).send_compressed(GZIP);
-            let mut grpc =
-                grpc.max_decoding_message_size(api.max_message_bytes()).max_encoding_message_size(usize::MAX);
-            let opening = tower::service_fn(move |request| open(api.clone(), request));
-            Ok(grpc.streaming(opening, request).await.map(Body::new))
-        }
-    })
+/// The generated service would encode the events again for each watcher.
+pub(crate) async fn serve(State(api): State<Api>, request: http::Request<Body>) -> http::Response<Body> {
+    streaming::serve(api, request, Framing::Batched, open).await
 }
 
 async fn open(api: Api, request: Request<Streaming<WatchRequest>>) -> RpcResult<ResponseStream<Response>> {

@@ -68,7 +68,7 @@ impl Dispatcher {
         // The reply to a change is never refused for its size, because the change has been made.
         let may_refuse = !spec.is_some_and(RouteSpec::changes_cluster);
         let is_open = spec.is_none_or(|spec| spec.terms.right == AccessLevel::None);
-        let budget = if is_open { &self.shared.open_replies } else { &self.shared.replies };
+        let budget = if is_open { &self.shared.open_replies } else { &self.shared.budgets.replies };
         let held = memory::hold(budget, response, may_refuse);
         let mut response = held.unwrap_or_else(|error| self.refuse(spec, error));
         cors::allow(response.headers_mut());

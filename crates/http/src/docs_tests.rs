@@ -151,7 +151,7 @@ fn every_limit() {
     ]);
     says(&["| connection without", &seconds(limits.idle_timeout_when_full)]);
     let mebibytes = |bytes: usize| format!("{} MiB", bytes / (1024 * 1024));
-    let free = format!("{} KiB", memory::SMALL_BYTES / 1024);
+    let free = format!("{} KiB", bellwether_node::SMALL_BYTES / 1024);
     says(&["| bytes of all bodies", &mebibytes(Memory::FULL.body_bytes), &free]);
     says(&["| bytes of all replies", &mebibytes(Memory::FULL.reply_bytes), &free]);
     let long = format!("{} KiB", long_reads::LONG_BYTES / 1024);

@@ -37,12 +37,13 @@ use prometheus_client::registry::Registry;
 
 use bellwether_api::admission::{Admission, LongCalls};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::memory::Budgets;
 use bellwether_api::{FromSocket, RequestBody};
 pub use bellwether_base::at;
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
 pub use bellwether_base::text::part_end;
-use bellwether_node::Session;
+use bellwether_node::{Budget, Session};
 use dispatch::Dispatcher;
 use event_source::EventSource;
 pub use handlers::keys::txn::validate_txn;
@@ -50,9 +51,7 @@ use handlers::observe::health;
 pub use handlers::observe::health::OPENING;
 use handlers::observe::scrape::Scrape;
 use reply::error::ApiError;
-use reply::memory::Budget;
 pub use reply::value::{excerpt, excerpts, parse_json, show};
-use request::working_memory::WorkingMemory;
 use request::{Shared, media};
 use routes::{KEY_PREFIX, RouteMatch};
 
@@ -73,16 +72,15 @@ impl Api {
         admission: Arc<Admission>,
         long_calls: LongCalls,
         long_reads: Arc<LongReadQueue>,
+        budgets: Arc<Budgets>,
         registry: Registry,
     ) -> Self {
         let scrape = Scrape::new(session.clone(), registry);
         let memory = &session.config().memory;
         let shared = Shared {
             long_calls,
-            bodies: Budget::new(memory.body_bytes),
-            replies: Budget::new(memory.reply_bytes),
+            budgets,
             open_replies: Budget::new(memory.page_bytes),
-            working_memory: WorkingMemory::new(memory.queue_bytes),
             long_reads,
             hashes: LongReadQueue::default(),
         };
@@ -92,7 +90,15 @@ impl Api {
     #[cfg(test)]
     fn of(node: &bellwether_node::Node) -> Self {
         let (session, admission) = (node.session(bellwether_node::Caller::Anybody), Admission::of(node));
-        Self::new(session, Arc::new(admission), LongCalls::default(), Arc::default(), Registry::default())
+        let budgets = Arc::new(Budgets::of(&session));
+        Self::new(
+            session,
+            Arc::new(admission),
+            LongCalls::of(node),
+            Arc::default(),
+            budgets,
+            Registry::default(),
+        )
     }
 
     /// The API for a request on this connection. An extension of the request would cost allocations.

@@ -39,7 +39,7 @@ pub(crate) async fn forward<B: RequestBody>(
     let permit = shared.long_calls.enter()?;
     let (head, sent) = request.into_parts();
     let (sent, _reservation) =
-        body::read(&head.headers, sent, &shared.bodies, MAX_RELEASE_BODY_BYTES).await?;
+        body::read(&head.headers, sent, &shared.budgets.bodies, MAX_RELEASE_BODY_BYTES).await?;
 
     let response = session.relay(name, http::Request::from_parts(head, sent)).await;
     let response = response.map_err(|error| ApiError::not_relayed(name, error))?;

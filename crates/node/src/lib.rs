@@ -24,6 +24,7 @@
 //! and has no process-wide state.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+mod budget;
 pub mod config;
 mod data_dir;
 mod event_log;
@@ -83,6 +84,7 @@ use bellwether_raft::network::faults::Faults;
 use bellwether_store::Store;
 use bellwether_wal::Log;
 
+pub use self::budget::{Budget, Reservation, SMALL_BYTES};
 pub use self::data_dir::{has_node, name_in};
 pub use self::event_log::writes::TARGET as WRITES_LOG_TARGET;
 pub use self::health::Exit;

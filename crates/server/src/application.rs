@@ -192,6 +192,10 @@ impl Application for MainApplication {
         awaits_revision(query)
     }
 
+    fn has_too_many_unread(&self) -> bool {
+        self.services.get().is_some_and(|services| services.clients.session.stream_budget().is_exceeded())
+    }
+
     fn client_shutdown(&self) -> Option<&CancellationToken> {
         Some(&self.client_shutdown)
     }

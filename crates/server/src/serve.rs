@@ -80,12 +80,12 @@ fn fit_connections(config: &mut Config) {
     let probes = config.listeners.probes.len() * PROBE_CONNECTIONS;
     let kept = RESERVED_FILES + RESERVED_CONNECTIONS + probes;
     let spare = limit.saturating_sub(kept).max(MIN_CONNECTIONS);
-    if spare < config.max_connections {
+    if spare < config.max_connections() {
         tracing::warn!(
             "BELLWETHER_MAX_CONNECTIONS is {spare} instead of {}: this process may open only {limit} files; raise that limit (ulimit -Hn, LimitNOFILE) or lower the setting",
-            config.max_connections
+            config.max_connections()
         );
-        config.max_connections = spare;
+        config.max_connections = Some(spare);
     }
 }
 

@@ -97,7 +97,7 @@ One port serves all of these. Other paths get status 404, and other gRPC calls `
   permissions for the keys. *root* needs that role, and *member* another node.
 - **Duration**: a *bounded* request ends with its response or timeout. A *transfer* lasts while data moves, and an
   *open* call until the client ends it or the node stops. Both end if the client reads nothing for 60 s.
-- **Limit**: *requests* is `BELLWETHER_MAX_INFLIGHT_REQUESTS`. *streams* is 16,384 streams, downloads and waiting
+- **Limit**: *requests* is `BELLWETHER_MAX_INFLIGHT_REQUESTS`. *streams* is up to 16,384 streams, downloads and waiting
   calls per node. A `KV/Range` response above 1 MiB is a transfer and counts as a stream.
 ";
 

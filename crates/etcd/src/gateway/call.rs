@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Body;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes};
 use futures::{Stream, StreamExt};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, header};
@@ -139,7 +139,7 @@ fn invalid_reply() -> Failure {
 
 /// Calls the method. `requests` are its messages, in gRPC frames.
 pub(super) async fn call(
-    Gateway { services, method, converter, .. }: Gateway,
+    Gateway { services, method, converter, budgets, .. }: Gateway,
     parts: &Parts,
     requests: Body,
 ) -> Result<Response<Body>, Failure> {
@@ -160,7 +160,8 @@ pub(super) async fn call(
         return Err(Failure::new(status));
     }
     if response.extensions().get::<IsTransfer>().is_some() {
-        let mut long = reply(StatusCode::OK, long_range::to_json(converter, method, response.into_body()));
+        let mut long =
+            reply(StatusCode::OK, long_range::to_json(converter, method, response.into_body(), budgets));
         long.extensions_mut().insert(IsTransfer);
         return Ok(long);
     }
@@ -174,7 +175,7 @@ pub(super) async fn call(
                     Err(status) => Err(Failure::new(status)),
                 };
                 let line = json.map_or_else(Failure::into_line, |json| format!("{{\"result\":{json}}}\n"));
-                yield Ok::<_, Infallible>(line);
+                yield Ok::<_, Infallible>(budgets.streams.count(line.into()));
             }
         };
         let mut stream = reply(StatusCode::OK, Body::from_stream(lines));
@@ -186,7 +187,7 @@ pub(super) async fn call(
         None => return Err(Failure::new(Status::internal("the service sent an empty reply"))),
     };
     let json = converter.to_json(&method, message).await.ok_or_else(invalid_reply)?;
-    Ok(reply(StatusCode::OK, Body::from(json)))
+    Ok(reply(StatusCode::OK, Body::from(budgets.replies.count(json.into()))))
 }
 
 /// The metadata in a request's headers. The headers of gRPC itself are left out, because the gateway sets
@@ -225,7 +226,6 @@ fn frame(message: &[u8]) -> Frame<Bytes> {
 fn messages_of(body: Body) -> impl Stream<Item = Result<Bytes, Status>> {
     async_stream::try_stream! {
         let mut body = body;
-        let mut buffer = BytesMut::new();
         while let Some(next) = body.frame().await {
             let next = next.map_err(|error| Status::unavailable(error.to_string()))?;
             if let Some(trailers) = next.trailers_ref() {
@@ -234,22 +234,21 @@ fn messages_of(body: Body) -> impl Stream<Item = Result<Bytes, Status>> {
                     _ => break,
                 }
             }
-            if let Ok(data) = next.into_data() {
-                buffer.extend_from_slice(&data);
-            }
-            while let Some(message) = take_message(&mut buffer) {
-                yield message;
+            // The services put only whole messages into a frame. A slice stays counted while it waits to be converted.
+            let mut data = next.into_data().unwrap_or_default();
+            while !data.is_empty() {
+                yield take_message(&mut data).ok_or_else(|| invalid_reply().0)?;
             }
         }
     }
 }
 
-fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
+fn take_message(buffer: &mut Bytes) -> Option<Bytes> {
     let (&[_, length @ ..], rest) = buffer.split_first_chunk::<PREFIX_BYTES>()?;
     let length = u32::from_be_bytes(length) as usize;
     if rest.len() < length {
         return None;
     }
     buffer.advance(PREFIX_BYTES);
-    Some(buffer.split_to(length).freeze())
+    Some(buffer.split_to(length))
 }

@@ -15,19 +15,22 @@ use futures::StreamExt;
 
 use super::json::{Converter, Method};
 use crate::direct::PREFIX_BYTES;
+use bellwether_api::memory::Budgets;
 
 const ROWS_BEGIN: &str = r#"{"kvs":["#;
 const ROWS_END: &str = "]}";
 
 /// The body fails if the read does. The client then sees a reply that breaks off, and never a shorter list.
-pub(crate) fn to_json(converter: Converter, method: Arc<Method>, parts: Body) -> Body {
+pub(crate) fn to_json(converter: Converter, method: Arc<Method>, parts: Body, budgets: Arc<Budgets>) -> Body {
     let texts = async_stream::stream! {
         let (mut parts, mut is_first) = (parts.into_data_stream(), true);
         while let Some(part) = parts.next().await {
             let part = if is_first { part?.slice(PREFIX_BYTES..) } else { part? };
             let json = converter.to_json(&method, part).await;
             let text = json.and_then(|json| joinable(&json, is_first));
-            is_first = false;
+            // The next step of the read waits for the same budget as its part did.
+            let budget = if std::mem::take(&mut is_first) { &budgets.replies } else { &budgets.streams };
+            let text = text.map(|text| budget.count(text.into()));
             yield text.ok_or_else(|| axum::Error::new("the service sent an invalid reply"));
         }
     };

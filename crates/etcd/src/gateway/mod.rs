@@ -18,6 +18,7 @@ use axum::body::{Body, HttpBody};
 use axum::extract::State;
 use axum::response::Redirect;
 use axum::routing::{any, post};
+use futures::StreamExt;
 use http::request::Parts;
 use http::{Request, Response, StatusCode, Uri};
 use tonic::Status;
@@ -27,7 +28,9 @@ use crate::calls::{CALLS, JSON_PREFIX as PREFIX, OLD_JSON_PREFIX as OLD_PREFIX};
 use bellwether_api::FromSocket;
 use bellwether_api::cors;
 use bellwether_api::limits::MAX_REQUEST_DURATION;
+use bellwether_api::memory::{ArrivingBody, Budgets};
 use bellwether_base::env::Workers;
+use bellwether_node::Reservation;
 use call::Failure;
 #[cfg(test)]
 pub(crate) use json::descriptors;
@@ -42,11 +45,17 @@ struct Gateway {
     services: axum::Router,
     method: Arc<Method>,
     converter: Converter,
+    budgets: Arc<Budgets>,
     max_body_bytes: usize,
 }
 
 /// One route for each path of the table, and an error in JSON for all other paths and methods.
-pub(crate) fn router(services: axum::Router, workers: Workers, max_message_bytes: usize) -> axum::Router {
+pub(crate) fn router(
+    services: axum::Router,
+    workers: Workers,
+    budgets: Arc<Budgets>,
+    max_message_bytes: usize,
+) -> axum::Router {
     let converter = Converter::new(workers);
     let max_body_bytes = max_message_bytes * JSON_PER_MESSAGE;
     let paths = CALLS.iter().flat_map(|call| call.json.iter().map(move |path| (path, call.name)));
@@ -55,6 +64,7 @@ pub(crate) fn router(services: axum::Router, workers: Workers, max_message_bytes
             services: services.clone(),
             method: Arc::new(Method::named(name)),
             converter: converter.clone(),
+            budgets: budgets.clone(),
             max_body_bytes,
         };
         let called = post(serve).options(preflight).fallback(wrong_method).with_state(gateway);
@@ -74,27 +84,42 @@ pub(crate) fn router(services: axum::Router, workers: Workers, max_message_bytes
 async fn serve(State(gateway): State<Gateway>, request: Request<Body>) -> Response<Body> {
     let (parts, body) = request.into_parts();
     let answer = match requests(&gateway, &parts, body).await {
-        Ok(requests) => call::call(gateway, &parts, requests).await,
+        Ok((requests, _held)) => call::call(gateway, &parts, requests).await,
         Err(failure) => Err(failure),
     };
     answer.unwrap_or_else(Failure::into_response)
 }
 
-/// The requests in the body, in gRPC frames.
-async fn requests(gateway: &Gateway, parts: &Parts, body: Body) -> Result<Body, Failure> {
+/// The requests in the body, in gRPC frames. The reservation must be kept until they are answered.
+async fn requests(
+    gateway: &Gateway,
+    parts: &Parts,
+    body: Body,
+) -> Result<(Body, Option<Reservation>), Failure> {
     if parts.extensions.get::<FromSocket>().is_some() {
-        return Ok(call::requests_of_socket(gateway.method.clone(), body));
+        return Ok((call::requests_of_socket(gateway.method.clone(), body), None));
     }
-    let most = gateway.max_body_bytes;
-    // A body that announces too many bytes is not read.
-    let fits = body.size_hint().lower() <= most as u64;
-    let read = async { if fits { axum::body::to_bytes(body, most).await.ok() } else { None } };
     // The server sets no deadline for a call that may last, such as a watch.
-    match tokio::time::timeout(MAX_REQUEST_DURATION, read).await {
-        Ok(Some(body)) => call::requests_in(&gateway.method, &body),
-        Ok(None) => Err(Failure::new(Refused::RequestTooLarge.into())),
-        Err(_) => Err(Failure::new(Status::cancelled("the request body did not arrive in time"))),
+    let read = tokio::time::timeout(MAX_REQUEST_DURATION, read(gateway, body)).await;
+    let read = read.unwrap_or_else(|_| Err(Status::cancelled("the request body did not arrive in time")));
+    let (body, held) = read.map_err(Failure::new)?.finish();
+    Ok((call::requests_in(&gateway.method, &body)?, held))
+}
+
+async fn read(gateway: &Gateway, body: Body) -> Result<ArrivingBody, Status> {
+    // A body that announces too many bytes is not read.
+    if body.size_hint().lower() > gateway.max_body_bytes as u64 {
+        return Err(Refused::RequestTooLarge.into());
     }
+    let (mut parts, mut arrived) = (body.into_data_stream(), ArrivingBody::default());
+    while let Some(data) = parts.next().await {
+        let data = data.map_err(|_| Status::cancelled("the request body ended early"))?;
+        if arrived.bytes() + data.len() > gateway.max_body_bytes {
+            return Err(Refused::RequestTooLarge.into());
+        }
+        arrived.push(data, &gateway.budgets.bodies).map_err(Refused::from)?;
+    }
+    Ok(arrived)
 }
 
 /// The gateway's reply to a call that failed with this status.
@@ -145,10 +170,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_body_of_a_long_call_has_a_deadline() {
+        let node = bellwether_node::testing::leading_node().await;
+        let budgets = Arc::new(Budgets::of(&node.session(bellwether_node::Caller::Anybody)));
         for path in ["/v3/watch", "/v3/lease/keepalive"] {
             let silent = Body::from_stream(futures::stream::pending::<Result<Bytes, std::io::Error>>());
             let request = Request::post(path).body(silent).expect("a request");
-            let answer = router(axum::Router::new(), Workers::Threads, 1000).oneshot(request);
+            let answer =
+                router(axum::Router::new(), Workers::Threads, budgets.clone(), 1000).oneshot(request);
             let answer =
                 tokio::time::timeout(2 * MAX_REQUEST_DURATION, answer).await.expect("an answer in time");
             assert_eq!(answer.expect("infallible").status(), StatusCode::REQUEST_TIMEOUT, "{path}");

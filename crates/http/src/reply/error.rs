@@ -148,6 +148,11 @@ impl ApiError {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
     }
 
+    pub(crate) fn reply_too_large() -> Self {
+        let hint = "the keys that this transaction reads do not fit into the node's memory: use GET /v1/keys";
+        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
+    }
+
     pub(crate) fn conflict(why: String) -> Self {
         Self::new(StatusCode::CONFLICT, "conflict", why)
     }

@@ -28,10 +28,11 @@ pub(crate) fn reply(
     permit: OwnedSemaphorePermit,
     chunks: impl Stream<Item = Vec<u8>> + Send + 'static,
 ) -> Response<Body> {
+    let unread = session.stream_budget().clone();
     let body = async_stream::stream! {
         let _permit = permit;
         for await text in chunks {
-            yield Ok::<_, Infallible>(Bytes::from(text));
+            yield Ok::<_, Infallible>(unread.count(Bytes::from(text)));
         }
     };
     let mut response = event_source::stream(Body::from_stream(body));

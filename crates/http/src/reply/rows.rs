@@ -13,13 +13,13 @@ use serde::Serialize;
 
 use super::error::ApiError;
 use super::lease::LeaseId;
-use super::memory::{Budget, Reservation};
 use super::value::{self, ShownValue};
 use crate::reply;
-use bellwether_api::long_reads::{LONG_BYTES, LongReadQueue, PagePermit};
+use bellwether_api::long_reads::{Collecting, LONG_BYTES, LongReadQueue, PagePermit};
 use bellwether_base::types::Revision;
 use bellwether_node::config::Memory;
 use bellwether_node::session::ops::{Change, KeyValue, Pace};
+use bellwether_node::{Budget, Reservation};
 
 /// Room for the fields before the rows: enough unless a key is very long.
 const HEAD_BYTES: usize = 256;
@@ -107,8 +107,8 @@ pub(crate) struct Page<'a> {
     long_reads: &'a LongReadQueue,
     /// Held by a page of long values, also while it waits for its turn. Other pages are never refused for those.
     entered: Option<PagePermit<'a>>,
-    /// Held by a long page.
-    turn: Option<PagePermit<'a>>,
+    /// The pace of reads for this page, which has its turn once it is long.
+    pub pace: Collecting<'a>,
     /// Held by a page that grows although it is full.
     oversized: Option<PagePermit<'a>>,
     pub left_out: bool,
@@ -125,7 +125,7 @@ impl<'a> Page<'a> {
             held: replies.empty_reservation(),
             long_reads,
             entered: None,
-            turn: None,
+            pace: long_reads.collecting(),
             oversized: None,
             left_out: false,
         }
@@ -142,21 +142,18 @@ impl<'a> Page<'a> {
     /// Waits until more rows may be read, or refuses the page if all replies together take too much memory.
     pub(crate) async fn next_step(&mut self) -> Result<(), ApiError> {
         self.held.grow_to(self.chunk_bytes + self.rows.capacity())?;
-        if self.turn.is_none() {
-            // A fleet reads the same folder of short values after each release, and all of them should wait.
-            if self.bytes.max(self.json_bytes()) > LONG_BYTES {
-                self.enter()?;
-            }
-            self.turn = Some(self.long_reads.begin_page().await);
+        // A fleet reads the same folder of short values after each release, and all of them should wait.
+        if !self.pace.has_turn() && self.bytes.max(self.json_bytes()) > LONG_BYTES {
+            self.enter()?;
         }
-        self.long_reads.next_step().await;
+        self.pace.next_step().await;
         Ok(())
     }
 
     /// Like [`Page::next_step`], for a page that cannot end here, even if it is full.
     pub(crate) async fn next_step_of_whole(&mut self) -> Result<(), ApiError> {
         // Without a turn, any number of pages could wait below, so they must be counted.
-        if !self.is_full() || self.turn.is_none() {
+        if !self.is_full() || !self.pace.has_turn() {
             return self.next_step().await;
         }
         // A reservation beyond the budget would be refused whenever any other reply is held, and so the page might

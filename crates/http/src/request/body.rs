@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use bytes::BytesMut;
 use http::{HeaderMap, HeaderValue, header};
 use http_body_util::BodyExt;
 
 use crate::reply::error::ApiError;
-use crate::reply::memory::{Budget, Reservation};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_BODY_BYTES;
+use bellwether_api::memory::ArrivingBody;
+use bellwether_node::{Budget, Reservation};
 
 /// The time for a body, and again for each further 1.5 MiB that it declares. 1.5 MiB in 10 s is 150 KB/s.
 /// A slower client would hold a slot in the limit of concurrent requests that other clients could use.
@@ -22,7 +22,7 @@ pub(crate) async fn read(
     body: impl RequestBody,
     bodies: &Budget,
     max_bytes: usize,
-) -> Result<(Bytes, Reservation), ApiError> {
+) -> Result<(Bytes, Option<Reservation>), ApiError> {
     read_within(BODY_TIMEOUT, headers, body, bodies, max_bytes).await
 }
 
@@ -51,7 +51,7 @@ async fn read_within(
     body: impl RequestBody,
     bodies: &Budget,
     max_bytes: usize,
-) -> Result<(Bytes, Reservation), ApiError> {
+) -> Result<(Bytes, Option<Reservation>), ApiError> {
     if !headers.get_all(header::CONTENT_ENCODING).iter().all(is_plain) {
         return Err(ApiError::compressed());
     }
@@ -70,28 +70,18 @@ async fn collect(
     mut body: impl RequestBody,
     bodies: &Budget,
     max_bytes: usize,
-) -> Result<(Bytes, Reservation), ApiError> {
-    let mut reservation = bodies.empty_reservation();
-    let (mut whole, mut parts) = (Bytes::new(), BytesMut::new());
+) -> Result<(Bytes, Option<Reservation>), ApiError> {
+    let mut arrived = ArrivingBody::default();
     while let Some(frame) = body.frame().await {
         let frame = frame
             .map_err(|error| ApiError::invalid(format!("the request body ended early: {}", error.into())))?;
         let Ok(data) = frame.into_data() else { continue };
-        let bytes = whole.len() + parts.len() + data.len();
-        if bytes > max_bytes {
+        if arrived.bytes() + data.len() > max_bytes {
             return Err(ApiError::too_large());
         }
-        reservation.grow_to(bytes)?;
-        if bytes == data.len() {
-            // Most bodies arrive in one piece and need no copy.
-            whole = data;
-            continue;
-        }
-        parts.extend_from_slice(&std::mem::take(&mut whole));
-        parts.extend_from_slice(&data);
+        arrived.push(data, bodies)?;
     }
-    let body = if parts.is_empty() { whole } else { parts.freeze() };
-    Ok((body, reservation))
+    Ok(arrived.finish())
 }
 
 #[cfg(test)]
@@ -106,7 +96,7 @@ mod tests {
         headers: &HeaderMap,
         body: Body,
         bodies: &Budget,
-    ) -> Result<(Bytes, Reservation), ApiError> {
+    ) -> Result<(Bytes, Option<Reservation>), ApiError> {
         super::read(headers, body, bodies, MAX_BODY_BYTES).await
     }
     use bellwether_node::config::Memory;
@@ -115,7 +105,7 @@ mod tests {
         Budget::new(Memory::FULL.body_bytes)
     }
 
-    fn refusal(read: Result<(Bytes, Reservation), ApiError>) -> StatusCode {
+    fn refusal(read: Result<(Bytes, Option<Reservation>), ApiError>) -> StatusCode {
         match read {
             Ok((body, _)) => panic!("{} bytes were taken", body.len()),
             Err(error) => error.status(),

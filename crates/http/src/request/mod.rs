@@ -12,7 +12,6 @@ pub(crate) mod media;
 pub mod params;
 pub(crate) mod query;
 pub(crate) mod range;
-pub(crate) mod working_memory;
 pub(crate) mod write;
 
 use std::borrow::Cow;
@@ -25,9 +24,7 @@ use serde::Serialize;
 
 use self::params::{CONSISTENCY, FORWARD, MIN_REVISION, Param, REDIRECT, TIMEOUT};
 use self::query::Query;
-use self::working_memory::WorkingMemory;
 use crate::reply::error::ApiError;
-use crate::reply::memory::{Budget, Reservation};
 use crate::reply::rows::Page;
 use crate::{percent, reply};
 use bellwether_api::RequestBody;
@@ -35,20 +32,19 @@ use bellwether_api::admission::LongCalls;
 use bellwether_api::limits::MAX_KEY_BYTES;
 use bellwether_api::limits::{MAX_BODY_BYTES, MAX_RELEASE_BODY_BYTES};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::memory::Budgets;
+use bellwether_api::working_memory::{Need, Share};
 use bellwether_base::types::Consistency;
 use bellwether_node::session::FAIR_TIMEOUT;
 use bellwether_node::session::{ReadOptions, Session};
+use bellwether_node::{Budget, Reservation};
 
 /// The limits that all requests of a node share.
 pub(crate) struct Shared {
     pub long_calls: LongCalls,
-    /// Counts the memory of request bodies that are still arriving.
-    pub bodies: Budget,
-    /// Counts the memory of replies that have not been sent yet.
-    pub replies: Budget,
+    pub budgets: Arc<Budgets>,
     /// Counts the replies that need no login, so that strangers cannot use up the budget of the others.
     pub open_replies: Budget,
-    pub working_memory: WorkingMemory,
     /// The queue for long pages and values.
     pub long_reads: Arc<LongReadQueue>,
     /// The queue for hashes of the whole store. Each hash has a thread of its own.
@@ -150,19 +146,27 @@ impl<'a> Request<'a> {
     }
 
     /// Reads the body. The reservation counts the body's memory, and must be kept as long as the body.
-    pub(crate) async fn body(&self, body: impl RequestBody) -> Result<(Bytes, Reservation), ApiError> {
-        body::read(self.headers, body, &self.shared.bodies, MAX_BODY_BYTES).await
+    pub(crate) async fn body(
+        &self,
+        body: impl RequestBody,
+    ) -> Result<(Bytes, Option<Reservation>), ApiError> {
+        body::read(self.headers, body, &self.shared.budgets.bodies, MAX_BODY_BYTES).await
     }
 
     /// As [`Request::body`], for a request that can hold a whole release.
     pub(crate) async fn release_body(
         &self,
         body: impl RequestBody,
-    ) -> Result<(Bytes, Reservation), ApiError> {
+    ) -> Result<(Bytes, Option<Reservation>), ApiError> {
         // On its way through the log and the store, a release takes several times the memory of its body.
         let max_bytes =
             (self.session.config().memory.body_bytes / 2).clamp(MAX_BODY_BYTES, MAX_RELEASE_BODY_BYTES);
-        body::read(self.headers, body, &self.shared.bodies, max_bytes).await
+        body::read(self.headers, body, &self.shared.budgets.bodies, max_bytes).await
+    }
+
+    /// Waits until this much memory is free, or refuses the request.
+    pub(crate) async fn reserve(&self, need: Need) -> Result<Share<'a>, ApiError> {
+        Ok(self.shared.budgets.with_quorum.reserve(need, self.timeout()).await?)
     }
 
     pub(crate) fn long_reads(&self) -> &'a LongReadQueue {
@@ -214,7 +218,7 @@ impl<'a> Request<'a> {
 
     /// An empty page for the rows of the reply.
     pub(crate) fn page(&self) -> Page<'a> {
-        Page::new(&self.session.config().memory, &self.shared.replies, self.long_reads())
+        Page::new(&self.session.config().memory, &self.shared.budgets.replies, self.long_reads())
     }
 
     /// The reply to a read.

@@ -140,7 +140,7 @@ impl Session {
             leader_known_seconds: leader_known_for.map(|time| time.as_secs()),
             connections: node.metrics.clients.used(Resource::Connections) as u64,
             most_connections: self.most_connections(),
-            max_connections: Some(config.max_connections as u64),
+            max_connections: Some(config.max_connections() as u64),
             fsync: recent.latency(|sample| Some(sample.fsync)),
             fsync_stalled_ms: node.log.stalled_for().as_millis() as u64,
             fsync_stalls: vitals.fsync_stalls.summary(),
@@ -214,7 +214,7 @@ impl Session {
         let clients = &self.node().metrics.clients;
         let most = clients.snapshots().into_iter().max_by_key(|client| client.connections)?;
         let room =
-            clients.usage_of(most.address).has_room(Resource::Connections, self.config().max_connections);
+            clients.usage_of(most.address).has_room(Resource::Connections, self.config().max_connections());
         Some(ConnectionHolder {
             address: self.may(Access::Root).then(|| most.address.to_string()),
             connections: most.connections as u64,

@@ -218,10 +218,16 @@ impl Session {
     }
 
     /// Reads the versions of one key, newest first.
-    pub async fn history(&self, key: &[u8], query: HistoryQuery, options: ReadOptions) -> Result<KeyHistory> {
+    pub async fn history(
+        &self,
+        key: &[u8],
+        query: HistoryQuery,
+        pace: &impl Pace,
+        options: ReadOptions,
+    ) -> Result<KeyHistory> {
         let mut tracked = self.track("history", Kind::Read, Some(key));
         let history = match tracked.readable(options).await {
-            Ok(()) => self.read_history(&mut tracked, key, query).await,
+            Ok(()) => self.read_history(&mut tracked, key, query, pace).await,
             Err(error) => Err(error),
         };
         tracked.finish_with(history)
@@ -232,6 +238,7 @@ impl Session {
         tracked: &mut Tracked<&Self>,
         key: &[u8],
         query: HistoryQuery,
+        pace: &impl Pace,
     ) -> Result<KeyHistory> {
         self.metrics().counts.ranges.inc();
         let HistoryQuery { mut before, limit } = query;
@@ -252,7 +259,7 @@ impl Session {
             if !history.more || is_full {
                 return Ok(history);
             }
-            tokio::task::yield_now().await;
+            pace.next_step().await;
         }
     }
 

@@ -76,9 +76,17 @@ impl KeysSize {
     }
 }
 
+impl FromIterator<usize> for KeysSize {
+    fn from_iter<I: IntoIterator<Item = usize>>(sizes: I) -> Self {
+        let mut sum = Self::default();
+        sizes.into_iter().for_each(|bytes| sum.add(bytes));
+        sum
+    }
+}
+
 pub struct ReleaseQuery<'a> {
     pub range: KeyRange,
-    /// Returns all keys that the folder shall have. It gets the present ones, whose form a document may leave open.
+    /// Returns all keys that the folder shall have, within the limits of a release. It gets the present ones, whose form a document may leave open.
     pub wanted: &'a (dyn Fn(&Folder) -> Refusable<Wanted> + Sync),
     /// Refuses the release if the folder was changed after this revision.
     pub since: Option<Revision>,
@@ -92,6 +100,13 @@ pub struct Release {
     pub revision: Revision,
     /// In the order of their keys.
     pub changes: Vec<KeyChange>,
+}
+
+impl Release {
+    /// The size of the keys, with their old and their new values.
+    pub fn bytes(&self) -> usize {
+        self.changes.iter().map(KeyChange::bytes).sum()
+    }
 }
 
 /// `None` means that the key does not exist.
@@ -117,24 +132,32 @@ pub enum FolderRefusal {
 
 type Refusable<T> = Result<Result<T, FolderRefusal>>;
 
-/// Whether keys of these sizes are within the limits of a release.
-fn fit(sizes: impl ExactSizeIterator<Item = usize>) -> bool {
-    sizes.len() <= MAX_RELEASE_KEYS && sizes.sum::<usize>() <= MAX_RELEASE_BYTES
-}
-
 impl Session {
-    /// Estimates what these reads will find, from this node's index and without waiting. The count ends as soon as it
-    /// exceeds a release. A read that is going to fail counts as empty.
-    pub fn size_of(&self, reads: impl IntoIterator<Item = RangeQuery>) -> KeysSize {
+    /// Estimates what these reads will find, from this node's index. The count ends as soon as it `is_enough`, and only
+    /// takes its `pace` once it exceeds a release. A read that is going to fail counts as empty.
+    pub async fn size_of(
+        &self,
+        reads: impl IntoIterator<Item = RangeQuery>,
+        pace: &impl Pace,
+        is_enough: impl Fn(KeysSize) -> bool,
+    ) -> KeysSize {
         let mut size = KeysSize::default();
         for query in reads {
-            debug_assert!(query.sort.is_none(), "a sorted read cannot be measured");
-            let Ok(mut read) = self.store().begin_range(query) else { continue };
-            while let Ok(true) = read.measure(|kv, value_bytes| size.add(kv.key.len() + value_bytes))
-                && !size.exceeds_release()
-            {}
-            if size.exceeds_release() {
-                break;
+            if query.count_only || !self.may(Access::Read(&query.range)) {
+                continue;
+            }
+            // Only keys in their own order can be measured.
+            let Ok(mut read) = self.store().begin_range(RangeQuery { sort: None, ..query }) else { continue };
+            let mut has_more = true;
+            while has_more {
+                has_more =
+                    read.measure(|kv, value_bytes| size.add(kv.key.len() + value_bytes)).unwrap_or(false);
+                if is_enough(size) {
+                    return size;
+                }
+                if has_more && size.exceeds_release() {
+                    pace.next_step().await;
+                }
             }
         }
         size
@@ -197,13 +220,9 @@ impl Session {
             Err(refusal) => return Ok(Err(refusal)),
         };
         debug_assert!(wanted.keys().all(|key| range.contains(key)), "a release stays in its folder");
-        if !fit(wanted.iter().map(|(key, value)| key.len() + value.len())) {
-            return Ok(Err(FolderRefusal::TooLarge));
-        }
 
         let changes = changes(&folder, wanted);
-        let size = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
-        if !fit(changes.iter().map(|it| it.key.len() + size(&it.before) + size(&it.after))) {
+        if changes.iter().map(KeyChange::bytes).collect::<KeysSize>().exceeds_release() {
             return Ok(Err(FolderRefusal::TooLarge));
         }
 
@@ -324,6 +343,10 @@ impl Folder {
 }
 
 impl KeyChange {
+    fn bytes(&self) -> usize {
+        self.key.len() + [&self.before, &self.after].into_iter().flatten().map(Bytes::len).sum::<usize>()
+    }
+
     fn write(&self) -> TxnOp {
         let key = self.key.clone();
         match self.after.clone() {

@@ -243,7 +243,7 @@ impl Session {
 
     /// A load balancer that has used up its own share must move on, but other clients need not.
     fn why_connections_are_refused(&self) -> Option<String> {
-        let (clients, limit) = (&self.node().metrics.clients, self.config().max_connections);
+        let (clients, limit) = (&self.node().metrics.clients, self.config().max_connections());
         if clients.used(Resource::Connections) >= limit {
             return Some(format!("all {limit} connections are in use, so new clients are refused"));
         }

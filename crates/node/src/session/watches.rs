@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 
+use crate::budget::Budget;
 use crate::vitals::applying::STOPPED;
 use crate::watch::limits::RETRY_AFTER;
 use crate::watch::{CreatedWatch, Delivery, RefusedWatch, WatchEndReason, WatchSpec, WatchStream};
@@ -48,6 +49,11 @@ impl Session {
             true => Error::NotReady { why: format!("{STOPPED}: watch on another node") },
             false => Error::Stopping,
         }
+    }
+
+    /// Counts the messages of streams until they are sent. While it is exceeded, watches get no long ones.
+    pub fn stream_budget(&self) -> &Budget {
+        &self.node().watch_hub.limits().unread
     }
 
     /// Opens a stream of watches on this member's store, as soon as the store may be read.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::budget::Budget;
 use crate::config::Memory;
 use bellwether_store::PageLimit;
 
@@ -45,6 +46,8 @@ pub struct Limits {
     pub window_bytes: usize,
     pub window_pieces: usize,
     pub response_bytes: usize,
+    /// Counts the responses that clients have not read. While it is exceeded, only short ones are made.
+    pub unread: Budget,
     pub feed_page: PageLimit,
     pub catch_up_page: PageLimit,
     /// How often a watch without events reports the revision, if its client asked for that.
@@ -61,6 +64,7 @@ impl Limits {
             window_bytes: memory.watch_bytes,
             window_pieces: WINDOW_PIECES,
             response_bytes: RESPONSE_BYTES,
+            unread: Budget::new(memory.reply_bytes),
             feed_page: FEED_PAGE,
             catch_up_page: CATCH_UP_PAGE,
             progress_interval,
@@ -70,6 +74,7 @@ impl Limits {
     /// The limits for the contenders of locks and elections. Each is a long call with two watches, so the limit of
     /// long calls bounds them.
     pub(crate) fn for_contenders(&self) -> Self {
-        Self { streams: usize::MAX, watches: usize::MAX, key_bytes: usize::MAX, ..self.clone() }
+        let unread = Budget::new(usize::MAX);
+        Self { streams: usize::MAX, watches: usize::MAX, key_bytes: usize::MAX, unread, ..self.clone() }
     }
 }

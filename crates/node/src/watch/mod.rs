@@ -17,8 +17,8 @@
 //!
 //! Example: two clients watch key `a`, and one of them stops reading. The fast client takes each
 //! event from memory. The events that the slow client has not read leave the window after a while;
-//! when that client reads again, it gets them from the store. So a slow client delays nobody and
-//! costs no more memory than a fast one. The limits of a node are in [`limits`].
+//! when that client reads again, it gets them from the store. So a slow client costs only the response
+//! that it is reading. If those of all clients take too much memory, long responses wait. The limits of a node are in [`limits`].
 //!
 //! No event is skipped. Compaction does not overtake the feed: the store keeps the changes that the
 //! feed has not read yet. Only a snapshot from another member can replace the store before the feed

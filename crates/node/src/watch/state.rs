@@ -24,6 +24,7 @@ use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
 use super::{Delivery, RefusedWatch, WatchEndReason, WatchSpec};
+use crate::budget::SMALL_BYTES;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
 use bellwether_store::HistoryReader;
@@ -93,6 +94,8 @@ enum Ready {
 pub(crate) enum Next {
     Deliver(Delivery),
     CatchUp(CatchUp),
+    /// The next response may be long, and too many have not been read.
+    NoRoom,
     Wait,
 }
 
@@ -429,8 +432,13 @@ impl WatchState {
     }
 
     fn take(&mut self, number: usize) -> Option<Next> {
-        let Watcher { group, next, .. } = self.watchers[number];
+        let Watcher { group, next, stream, .. } = self.watchers[number];
         let group = &self.groups[group];
+        if self.limits.unread.is_exceeded() && (next <= group.floor || group.has_more_than(next, SMALL_BYTES))
+        {
+            self.streams[stream].ready.push_front(Ready::Watcher(number));
+            return Some(Next::NoRoom);
+        }
         if next <= group.floor {
             let catch_up = CatchUp { watcher: number, subject: group.subject.clone(), after: next - 1 };
             self.set_slow(number, true);

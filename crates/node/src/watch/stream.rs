@@ -90,6 +90,7 @@ impl WatchStream {
                 StreamStep::Deliver(delivery) => return Ok(delivery),
                 // The page of history had no event for the watcher. Let other tasks run before the next page.
                 StreamStep::Again => tokio::task::yield_now().await,
+                StreamStep::NoRoom => self.hub.limits().unread.room().await,
                 StreamStep::Wait => tokio::select! { biased;
                     () = self.wake.notified() => {}
                     () = ticked(self.ticks.as_mut()) => self.hub.inner.state.lock().tick(self.number),
@@ -107,6 +108,7 @@ impl WatchStream {
         drop(state);
         Ok(match next {
             Next::Deliver(delivery) => StreamStep::Deliver(delivery),
+            Next::NoRoom => StreamStep::NoRoom,
             Next::Wait => StreamStep::Wait,
             Next::CatchUp(page) => match self.catch_up(page)? {
                 Some(delivery) => StreamStep::Deliver(delivery),
@@ -152,6 +154,7 @@ impl Drop for WatchStream {
 pub(super) enum StreamStep {
     Deliver(Delivery),
     Again,
+    NoRoom,
     Wait,
 }
 

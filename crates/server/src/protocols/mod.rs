@@ -18,6 +18,7 @@ use crate::routes;
 use bellwether_api::admission::{Admission, LongCalls};
 use bellwether_api::cors;
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::memory::Budgets;
 use bellwether_base::env::net::Remote;
 use bellwether_base::error::Error;
 use bellwether_node::{Caller, Node, Session};
@@ -38,14 +39,15 @@ pub(crate) struct Protocols {
 
 impl Protocols {
     pub(crate) fn new(node: &Node) -> Self {
-        Self::limited_by(node, LongCalls::default())
+        Self::limited_by(node, LongCalls::of(node))
     }
 
     fn limited_by(node: &Node, long_calls: LongCalls) -> Self {
         let admission = Arc::new(Admission::of(node));
-        let long_reads = Arc::<LongReadQueue>::default();
+        let long_reads = Arc::new(LongReadQueue::within(&node.config().memory));
         // This session names no user. Each request gets its own session, made from its headers.
         let session = node.session(Caller::Anybody);
+        let budgets = Arc::new(Budgets::of(&session));
 
         let mut registry = Registry::default();
         let (kv, services) = bellwether_etcd::services(
@@ -53,9 +55,11 @@ impl Protocols {
             admission.clone(),
             long_calls.clone(),
             long_reads.clone(),
+            budgets.clone(),
             &mut registry,
         );
-        let keys = bellwether_http::Api::new(session.clone(), admission, long_calls, long_reads, registry);
+        let keys =
+            bellwether_http::Api::new(session.clone(), admission, long_calls, long_reads, budgets, registry);
 
         // Plain HTTP is the fallback instead of one route for each path. So 404, 405 and CORS have one place, and
         // keys come from the raw path, which axum would decode into new memory.

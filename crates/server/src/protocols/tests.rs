@@ -262,7 +262,7 @@ async fn a_login_is_enough_to_list_the_alarms() {
 #[tokio::test(start_paused = true)]
 async fn every_long_call_counts_against_the_long_call_limit() {
     let node = leading_node().await;
-    let long_calls = LongCalls::default();
+    let long_calls = LongCalls::of(&node);
     let router = Protocols::limited_by(&node, long_calls.clone()).router;
     let _taken: Vec<_> = std::iter::from_fn(|| long_calls.enter().ok()).collect();
     let is_long = |limit| limit == Limit::LongCalls;

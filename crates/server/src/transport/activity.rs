@@ -17,7 +17,10 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::preface::ConnectionKind;
-use bellwether_api::limits::Limits;
+use bellwether_api::limits::{Limits, UNREAD_TIMEOUT_WHEN_FULL};
+
+/// A connection that takes fewer bytes between two checks gets nothing but pings and small replies.
+const MIN_READ_BYTES: usize = 4096;
 
 /// The timeout that closed a connection. Its strings are labels of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,6 +96,8 @@ pub(crate) struct Activity {
     /// Cancelled when no more requests may begin on this connection.
     closing: CancellationToken,
     is_peer_check_due: AtomicBool,
+    /// The bytes that were sent since the last check.
+    sent: AtomicUsize,
 }
 
 /// The events of one connection and their times. The rules for deadlines depend on nothing else.
@@ -123,6 +128,7 @@ impl Activity {
             busy,
             closing: draining.child_token(),
             is_peer_check_due: AtomicBool::new(false),
+            sent: AtomicUsize::new(0),
         })
     }
 
@@ -182,10 +188,26 @@ impl Activity {
     }
 
     /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
-    /// (`full`), idle connections are closed earlier.
-    pub(crate) fn check(&self, limits: &Limits, full: bool) -> Result<Instant, TimeoutReason> {
+    /// (`full`), idle connections are closed earlier. While other streams wait for memory (`has_too_many_unread`), so
+    /// are those that have stopped reading.
+    pub(crate) fn check(
+        &self,
+        limits: &Limits,
+        full: bool,
+        has_too_many_unread: bool,
+    ) -> Result<Instant, TimeoutReason> {
         self.is_peer_check_due.store(true, Ordering::Relaxed);
-        self.deadlines.lock().check(Instant::now(), limits, full)
+        let (deadlines, now) = (self.deadlines.lock(), Instant::now());
+        let is_reading = self.sent.swap(0, Ordering::Relaxed) >= MIN_READ_BYTES;
+        let is_overdue = |since| since + UNREAD_TIMEOUT_WHEN_FULL <= now;
+        if has_too_many_unread && !is_reading && deadlines.unread_since().is_some_and(is_overdue) {
+            return Err(TimeoutReason::Unread);
+        }
+        deadlines.check(now, limits, full)
+    }
+
+    pub(crate) fn note_sent(&self, bytes: usize) {
+        self.sent.fetch_add(bytes, Ordering::Relaxed);
     }
 
     /// Returns true once after each [`Activity::check`]. That runs in the task of the connection, which then polls
@@ -272,6 +294,10 @@ impl Deadlines {
         }
     }
 
+    fn unread_since(&self) -> Option<Instant> {
+        self.endless.values().filter_map(|unread| *unread.0.lock()).min()
+    }
+
     /// The time by which the current work must end, and the reason to cut the connection off then. `None`
     /// means no deadline.
     fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, TimeoutReason)> {
@@ -279,8 +305,7 @@ impl Deadlines {
             .open
             .first_key_value()
             .map(|(_, began)| (*began + limits.max_request_duration, TimeoutReason::SlowRequest));
-        let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
-        let unread = unread.map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
+        let unread = self.unread_since().map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
         if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
             return Some(first);
         }
@@ -334,6 +359,11 @@ impl Guard {
         }
     }
 
+    /// Whether the reply may last as long as the client reads it.
+    pub(crate) fn is_stream(&self) -> bool {
+        self.unread.is_some()
+    }
+
     /// Notes that the client has room for more of the reply, so it has read the last part.
     pub(crate) fn asked_for_more(&self) {
         if let Some(unread) = &self.unread {
@@ -359,206 +389,4 @@ impl Drop for Guard {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use axum::body::Body;
-
-    use super::*;
-    use crate::transport::reply::TrackedBody;
-    use bellwether_api::ReplyBody;
-
-    /// The time after which `deadlines` causes a cut if nothing happens, and the reason. The function calls
-    /// `check` as a connection does, but does not wait.
-    fn cut_after(deadlines: &Deadlines, start: Instant) -> (Duration, TimeoutReason) {
-        let mut now = start;
-        loop {
-            match deadlines.check(now, &Limits::default(), false) {
-                Ok(again) => now = again,
-                Err(cut) => return (now - start, cut),
-            }
-        }
-    }
-
-    fn begin(deadlines: &mut Deadlines, kind: RequestKind, now: Instant) -> Option<u64> {
-        deadlines.begin(kind, Some(&Unread::default()), now)
-    }
-
-    #[test]
-    fn each_phase_has_its_own_deadline() {
-        let limits = Limits::default();
-        let now = Instant::now();
-        let mut deadlines = Deadlines::new(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.first_byte_timeout, TimeoutReason::Silent));
-        deadlines.note_received(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
-        let number = begin(&mut deadlines, RequestKind::Request, now);
-        assert_eq!(cut_after(&deadlines, now), (limits.max_request_duration, TimeoutReason::SlowRequest));
-        deadlines.end(number, || now);
-        assert_eq!(cut_after(&deadlines, now), (limits.idle_timeout, TimeoutReason::Idle));
-        deadlines.note_received(now);
-        assert_eq!(cut_after(&deadlines, now), (limits.header_read_timeout, TimeoutReason::SlowHead));
-    }
-
-    #[test]
-    fn a_slow_handshake_ends_early_only_at_the_limit() {
-        let (limits, now) = (Limits::default(), Instant::now());
-        let mut deadlines = Deadlines::new(now);
-        for reason in [TimeoutReason::Silent, TimeoutReason::SlowHead] {
-            assert!(deadlines.check(now + Duration::from_secs(30), &limits, false).is_ok());
-            assert_eq!(deadlines.check(now + Duration::from_secs(10), &limits, true), Err(reason));
-            deadlines.note_received(now);
-        }
-    }
-
-    #[test]
-    fn trickled_bytes_do_not_put_off_the_head_deadline() {
-        let limits = Limits::default();
-        let now = Instant::now();
-        let mut deadlines = Deadlines::new(now);
-        deadlines.note_received(now);
-        deadlines.note_received(now + limits.header_read_timeout / 2);
-        assert_eq!(
-            deadlines.check(now + limits.header_read_timeout, &limits, false),
-            Err(TimeoutReason::SlowHead)
-        );
-    }
-
-    #[test]
-    fn a_stuck_request_is_not_hidden_by_lively_ones() {
-        let limits = Limits::default();
-        let now = Instant::now();
-        let mut deadlines = Deadlines::new(now);
-        begin(&mut deadlines, RequestKind::Request, now);
-        for second in 1..limits.max_request_duration.as_secs() {
-            let later = now + Duration::from_secs(second);
-            let lively = begin(&mut deadlines, RequestKind::Request, later);
-            deadlines.end(lively, || later);
-            assert!(deadlines.check(later, &limits, false).is_ok());
-        }
-        assert_eq!(
-            deadlines.check(now + limits.max_request_duration, &limits, false),
-            Err(TimeoutReason::SlowRequest)
-        );
-    }
-
-    #[test]
-    fn at_the_limit_idle_clients_make_room_and_members_stay() {
-        let limits = Limits::default();
-        let now = Instant::now();
-        let ended = |connection_kind, kind| {
-            let mut deadlines = Deadlines::new(now);
-            deadlines.note_received(now);
-            deadlines.set_kind(connection_kind);
-            let number = begin(&mut deadlines, kind, now);
-            deadlines.end(number, || now);
-            deadlines
-        };
-        let soon = now + limits.idle_timeout_when_full;
-        assert_eq!(
-            ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, true),
-            Err(TimeoutReason::Idle)
-        );
-        assert_eq!(
-            ended(ConnectionKind::Http2, RequestKind::Endless).check(soon, &limits, true),
-            Err(TimeoutReason::Idle)
-        );
-        assert!(ended(ConnectionKind::Http2, RequestKind::Request).check(soon, &limits, false).is_ok());
-        assert!(ended(ConnectionKind::Member, RequestKind::Call).check(soon, &limits, true).is_ok());
-    }
-
-    #[test]
-    fn a_members_call_has_a_deadline_and_its_stream_has_none() {
-        let limits = Limits::default();
-        let now = Instant::now();
-        let mut deadlines = Deadlines::new(now);
-        begin(&mut deadlines, RequestKind::Stream, now);
-        assert!(deadlines.check(now + limits.max_request_duration * 10, &limits, false).is_ok());
-        begin(&mut deadlines, RequestKind::Call, now);
-        assert_eq!(
-            deadlines.check(now + limits.max_request_duration, &limits, false),
-            Err(TimeoutReason::SlowRequest)
-        );
-    }
-
-    #[test]
-    fn streams_may_last_and_do_not_count_as_busy() {
-        let limits = Limits::default();
-        let busy = InflightRequests::default();
-        let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let call = activity.begin(RequestKind::Stream);
-        let later = Instant::now() + limits.max_request_duration * 10;
-        assert!(activity.deadlines.lock().check(later, &limits, false).is_ok());
-        assert!(busy.is_idle());
-        let request = activity.begin(RequestKind::Request);
-        assert!(!busy.is_idle());
-        drop((request, call));
-        assert!(busy.is_idle());
-    }
-
-    #[test]
-    fn an_endless_reply_may_last_while_it_is_read() {
-        let limits = Limits::default();
-        let busy = InflightRequests::default();
-        let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let watch = activity.begin(RequestKind::Endless);
-        let other = activity.begin(RequestKind::Endless);
-        assert!(busy.is_idle() && activity.in_flight() == 2);
-        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, true);
-        assert!(check(limits.max_request_duration * 10).is_ok());
-        watch.sent();
-        other.sent();
-        other.asked_for_more();
-        assert!(check(limits.unread_timeout / 2).is_ok());
-        assert_eq!(check(limits.unread_timeout), Err(TimeoutReason::Unread));
-        watch.asked_for_more();
-        assert!(check(limits.unread_timeout).is_ok());
-        // A request on the same connection keeps its own deadline.
-        let _request = activity.begin(RequestKind::Request);
-        assert_eq!(check(limits.max_request_duration), Err(TimeoutReason::SlowRequest));
-    }
-
-    #[test]
-    fn a_transfer_may_last_while_it_is_read_and_counts_as_busy() {
-        let limits = Limits::default();
-        let busy = InflightRequests::default();
-        let activity = Activity::new(busy.clone(), &CancellationToken::new());
-        let backup = activity.begin(RequestKind::Transfer);
-        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
-        assert!(check(limits.max_request_duration * 10).is_ok());
-        backup.sent();
-        assert_eq!(check(limits.unread_timeout), Err(TimeoutReason::Unread));
-        assert!(!busy.is_idle());
-        drop(backup);
-        assert!(busy.is_idle());
-    }
-
-    #[test]
-    fn a_long_reply_to_a_request_may_last_while_it_is_read() {
-        let limits = Limits::default();
-        let activity = Activity::new(InflightRequests::default(), &CancellationToken::new());
-        let reply = |body| TrackedBody::new(body, activity.begin(RequestKind::Request));
-        let check = |after: Duration| activity.deadlines.lock().check(Instant::now() + after, &limits, false);
-        let _long = reply(ReplyBody::Transfer(Body::empty()));
-        assert!(check(limits.max_request_duration * 10).is_ok());
-        let _other = reply(Body::empty().into());
-        assert_eq!(check(limits.max_request_duration), Err(TimeoutReason::SlowRequest));
-    }
-
-    #[test]
-    fn an_endless_reply_leaves_nothing_behind() {
-        let limits = Limits::default();
-        let activity = Activity::new(InflightRequests::default(), &CancellationToken::new());
-        activity.note_received();
-        activity.set_kind(ConnectionKind::Http2);
-        let watch = activity.begin(RequestKind::Endless);
-        watch.sent();
-        drop(watch);
-        let later = Instant::now() + limits.idle_timeout;
-        assert_eq!(activity.deadlines.lock().check(later, &limits, true), Err(TimeoutReason::Idle));
-        assert!(
-            activity.deadlines.lock().check(later, &limits, false).is_ok(),
-            "pings tell whether it lives"
-        );
-    }
-}
+mod tests;

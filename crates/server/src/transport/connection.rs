@@ -33,7 +33,6 @@ use super::{
     Application, DeadlineClass, FLUSH_TIMEOUT, ListenerSettings, RequestBody, Server, TlsMode, http2,
 };
 use bellwether_api::ReplyBody;
-use bellwether_api::admission::MAX_LONG_CALLS;
 use bellwether_api::event_source;
 use bellwether_api::limits::Limits;
 use bellwether_base::clients::{Exhausted, Resource, UsageGuard};
@@ -178,7 +177,7 @@ fn is_refusal(error: &io::Error) -> bool {
 }
 
 /// The result of `work`, or `None` if the connection must be cut off first.
-async fn under_deadlines<A, T>(
+async fn under_deadlines<A: Application, T>(
     server: &Server<A>,
     activity: &Activity,
     slot: &Slot,
@@ -190,7 +189,7 @@ async fn under_deadlines<A, T>(
         tokio::select! {
             biased;
             done = work.as_mut() => return Some(done),
-            () = check.as_mut() => match activity.check(&server.limits, slot.is_at_limit()) {
+            () = check.as_mut() => match activity.check(&server.limits, slot.is_at_limit(), server.app.has_too_many_unread()) {
                 Ok(again) => check.as_mut().reset(again),
                 // A client may be sending a request at this moment. It must learn that the server has not
                 // accepted the request.
@@ -215,7 +214,9 @@ async fn under_deadlines<A, T>(
     }
 }
 
-async fn http1<A: Application>(io: MonitoredStream, requests: &Requests<A>) {
+async fn http1<A: Application>(mut io: MonitoredStream, requests: &Requests<A>) {
+    // hyper doubles its buffer whenever a read has filled it.
+    io.read_at_most(requests.limits().buffer_bytes / 2);
     let mut builder = hyper::server::conn::http1::Builder::new();
     builder
         .timer(TokioTimer::new())
@@ -354,7 +355,7 @@ impl<A: Application> Requests<A> {
             return Err(refusal.into());
         }
         let share = (kind == RequestKind::Endless)
-            .then(|| self.slot.client.clone().take(Resource::LongCalls, MAX_LONG_CALLS));
+            .then(|| self.slot.client.clone().take(Resource::LongCalls, self.limits().max_long_calls));
         share.transpose().map_err(|_| {
             self.server.metrics.refuse("streams");
             retry_later(request, StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LONG_CALLS).into()

@@ -25,6 +25,7 @@ use super::reply::TrackedBody;
 use bellwether_api::limits::{self, Limits};
 use bellwether_api::never_indexed;
 use bellwether_base::env::clock::http_date;
+use bellwether_node::SMALL_BYTES;
 
 /// Bytes beyond the client's windows that may be queued before a stream has to wait.
 const MAX_QUEUED_BYTES: usize = 400 * 1024;
@@ -36,15 +37,22 @@ type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
     let scale = if is_member { limits::H2_MEMBER_WINDOW_FACTOR } else { 1 };
+    let (frame_bytes, queued_bytes) = match is_member {
+        true => (limits::H2_FRAME_BYTES, MAX_QUEUED_BYTES),
+        false => {
+            let bytes = limits.buffer_bytes;
+            (u32::try_from(bytes).expect("a small buffer"), MAX_QUEUED_BYTES.min(2 * bytes))
+        }
+    };
     let mut builder = h2::server::Builder::new();
     builder
         .initial_window_size(limits::H2_STREAM_WINDOW_BYTES * scale)
         .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_BYTES * scale)
         .data_frame_budget(limits::H2_SMALL_FRAMES_BYTES)
-        .max_frame_size(limits::H2_FRAME_BYTES)
+        .max_frame_size(frame_bytes)
         .max_concurrent_streams(limits.max_streams + limits::H2_REFUSED_STREAMS)
         .max_header_list_size(u32::try_from(limits.max_header_bytes).unwrap_or(u32::MAX))
-        .max_send_buffer_size(MAX_QUEUED_BYTES)
+        .max_send_buffer_size(queued_bytes)
         .max_local_error_reset_streams(Some(MAX_RESET_STREAMS));
     if let Some(memory) = limits.reset_stream_duration {
         builder.reset_stream_duration(memory);
@@ -163,10 +171,14 @@ async fn send(mut body: TrackedBody, mut stream: SendStream<Bytes>) -> Result<()
                 if !data.is_empty() {
                     wait_for_capacity(&mut stream).await?;
                 }
-                let is_last = body.is_end_stream();
+                let (is_last, is_long) = (body.is_end_stream(), data.len() > SMALL_BYTES);
                 stream.send_data(data, is_last)?;
                 if is_last {
                     return Ok(());
+                }
+                // To ask for the next message would count as having read this one, and there may never be another.
+                if is_long && body.is_stream() {
+                    wait_for_capacity(&mut stream).await?;
                 }
             }
             Err(frame) => {

@@ -24,8 +24,10 @@ pub(crate) const MAX_HTTP2_BYTES: usize = 2 * bellwether_api::limits::MAX_BODY_B
 /// The time for the rest of the body. A slower client gets a reply that ends the connection.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The time for the rest of a body after the reply, which is enough for the largest one at 2 Mbit/s.
-const LINGER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The time for the rest of a body after the reply, which is as long as the largest one may take if it is accepted.
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The silence that ends that time early. A few lost packets cause less.
+const LINGER_SILENCE: Duration = Duration::from_secs(5);
 
 /// A request's body that returns to the connection if the handler does not read it to its end.
 pub(crate) struct DrainableBody<B: Body> {
@@ -82,7 +84,7 @@ impl<B: Body<Data = Bytes> + Unpin> Leftover<B> {
 /// until they have sent everything. If the connection ended earlier, they would see a broken pipe instead of the refusal.
 async fn linger(mut rest: impl Body<Data = Bytes> + Unpin) {
     let reading =
-        async { while let Ok(Some(Ok(_))) = tokio::time::timeout(DRAIN_TIMEOUT, rest.frame()).await {} };
+        async { while let Ok(Some(Ok(_))) = tokio::time::timeout(LINGER_SILENCE, rest.frame()).await {} };
     let _ = tokio::time::timeout(LINGER_TIMEOUT, reading).await;
 }
 

@@ -115,6 +115,11 @@ pub trait Application: Send + Sync + 'static {
         false
     }
 
+    /// Whether long messages of streams wait, because clients have not read the earlier ones.
+    fn has_too_many_unread(&self) -> bool {
+        false
+    }
+
     /// When this is cancelled, the connections of clients end after their current requests, but members are served.
     fn client_shutdown(&self) -> Option<&CancellationToken> {
         None

@@ -40,6 +40,7 @@ pub(crate) struct MonitoredStream {
     first: BytesMut,
     /// Set only for clients that speak HTTP/2.
     frames: Option<Frames>,
+    max_read_bytes: u64,
 }
 
 impl MonitoredStream {
@@ -51,7 +52,11 @@ impl MonitoredStream {
     ) -> Self {
         let stream = Counted { stream, traffic: of_client };
         let stream = Counted { stream, traffic: metrics.counts.clients.clone() };
-        Self { stream, activity, first: BytesMut::new(), frames: None }
+        Self { stream, activity, first: BytesMut::new(), frames: None, max_read_bytes: u64::MAX }
+    }
+
+    pub(crate) fn read_at_most(&mut self, bytes: usize) {
+        self.max_read_bytes = bytes as u64;
     }
 
     /// Starts TLS if the other end does.
@@ -108,6 +113,7 @@ impl MonitoredStream {
     }
 
     fn wrote(&mut self, bytes: usize, cx: &Context<'_>) -> usize {
+        self.activity.note_sent(bytes);
         if self.frames.as_mut().is_some_and(|frames| frames.wrote(bytes)) {
             // One task reads and writes. It has a probe to read now, even if the client sends nothing.
             cx.waker().wake_by_ref();
@@ -141,7 +147,12 @@ impl AsyncRead for MonitoredStream {
             return Poll::Ready(Ok(()));
         }
         let before = buf.filled().len();
-        ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        let most = self.max_read_bytes;
+        if buf.remaining() as u64 <= most {
+            ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
+        } else {
+            ready!(Pin::new(&mut (&mut self.stream).take(most)).poll_read(cx, buf))?;
+        }
         let read = &mut buf.filled_mut()[before..];
         if !read.is_empty() {
             self.activity.note_received();

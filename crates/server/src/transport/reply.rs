@@ -25,6 +25,10 @@ impl TrackedBody {
         Self { body, guard, _share: None }
     }
 
+    pub(crate) fn is_stream(&self) -> bool {
+        self.guard.is_stream()
+    }
+
     pub(crate) fn holding(self, share: Option<UsageGuard>) -> Self {
         Self { _share: share, ..self }
     }

@@ -149,7 +149,7 @@ pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let query = HistoryQuery { before, limit: request.query.limit_or(DEFAULT_ROWS) };
     let mut page = request.page();
     page.enter()?;
-    let history = request.session.history(key.as_bytes(), query, request.read_options()).await?;
+    let history = request.session.history(key.as_bytes(), query, &page.pace, request.read_options()).await?;
     if history.versions.is_empty() && before.is_none() {
         return Err(ApiError::key_not_found(&key));
     }

@@ -20,6 +20,7 @@ use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, conditions, media};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::MAX_VALUE_BYTES;
+use bellwether_api::long_reads::LONG_BYTES;
 use bellwether_base::error::Result;
 use bellwether_base::types::{Ack, MemberName, Revision};
 use bellwether_node::RoleStatus;
@@ -31,8 +32,22 @@ const REPLY_OVERHEAD_BYTES: usize = 256;
 
 pub(crate) async fn get(request: &mut Request<'_>) -> ApiResult {
     let (session, key) = (request.session, request.key()?);
-    let found = session.get(key.as_bytes(), request.query.number(REVISION), request.read_options()).await?;
-    let Some(found) = found else { return Err(ApiError::key_not_found(&key)) };
+    let first_rows = &request.shared.budgets.first_rows;
+    let (found, _held) = loop {
+        let found =
+            session.get(key.as_bytes(), request.query.number(REVISION), request.read_options()).await?;
+        let Some(found) = found else { return Err(ApiError::key_not_found(&key)) };
+        if found.value.len() <= LONG_BYTES {
+            break (found, None);
+        }
+        // A long value waits for its turn below. If too many do, the request waits without it.
+        if !first_rows.is_exceeded() {
+            let held = first_rows.charge(found.value.len());
+            break (found, Some(held));
+        }
+        drop(found);
+        first_rows.room().await;
+    };
 
     let permit = request.long_reads().acquire_for(found.value.len()).await?;
     let (here, written_ms) = (session.leadership(), session.time_of(found.mod_revision));

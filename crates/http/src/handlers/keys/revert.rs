@@ -15,6 +15,7 @@ use crate::request::query::digits;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::working_memory::{Need, Share};
 use bellwether_base::error::Result;
 use bellwether_base::limits::MAX_RELEASE_BYTES;
 use bellwether_base::types::Revision;
@@ -84,7 +85,7 @@ impl<'a> WholeValue<'a> {
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
     let query = parse_query(request).await?;
-    let _memory = request.reserve(request.need_of(&query.range, [Some(query.target), query.since])).await?;
+    let _memory = reserve(request, &query).await?;
     let target = query.target;
     let (session, pace) = (request.session, request.long_reads());
     let (mut part, places) = session.preview_revert(query, pace, request.timeout()).await?;
@@ -124,7 +125,7 @@ pub(crate) async fn post(request: &Request<'_>) -> ApiResult {
     }
 
     let query = parse_query(request).await?;
-    let _memory = request.reserve(request.need_of(&query.range, [Some(query.target), query.since])).await?;
+    let _memory = reserve(request, &query).await?;
     let target = query.target;
     let revert = Revert { query, is_undo: is_undo(request), pace: request.long_reads() };
     let written = request.write(revert).await?;
@@ -255,4 +256,11 @@ impl RevertRow<'_> {
             from_lease: difference.at_since.as_ref().and_then(LeaseId::of_key),
         }
     }
+}
+
+async fn reserve<'a>(request: &Request<'a>, query: &RevertQuery) -> Result<Share<'a>, ApiError> {
+    let revisions = [Some(query.target), query.since];
+    request
+        .reserve(Need::of_folder(request.session, &query.range, revisions, request.long_reads()).await)
+        .await
 }

@@ -11,11 +11,11 @@ use crate::reply;
 use crate::reply::error::{ApiError, ApiResult};
 use crate::reply::value::{self, ShownValue};
 use crate::request::params::{ALL, DRY_RUN, RAW, REVISION, SINCE};
-use crate::request::working_memory::Need;
 use crate::request::write::{Write, WriteOutcome, Writer};
 use crate::request::{Request, range};
 use bellwether_api::RequestBody;
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::working_memory::Need;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
 use bellwether_base::types::{Consistency, Revision};
@@ -163,8 +163,8 @@ pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiRes
         |folder: &Folder| panics::catch_in_parser(|| document::keys(&prefix, json, form, &folder.keys));
     let query = ReleaseQuery { range, wanted: &wanted, since: request.query.number(SINCE) };
 
-    let revisions = [None].into_iter().chain(query.since.map(Some));
-    let _memory = request.reserve(Need::of(keys) + request.need_of(&query.range, revisions)).await?;
+    let present = Need::of_folder(request.session, &query.range, [None, query.since], pace).await;
+    let _memory = request.reserve(Need::of(keys) + present).await?;
     if request.query.flag(DRY_RUN) {
         let options = ReadOptions { consistency: Consistency::Linearizable, ..request.read_options() };
         let plan = request.session.plan_release(&query, pace, options).await??;
@@ -172,5 +172,6 @@ pub(crate) async fn put(request: &Request<'_>, body: impl RequestBody) -> ApiRes
     }
     let written = request.write(Replace(query, pace)).await?;
     let release = written.result.as_ref().map_err(FolderRefusal::clone)?;
+    request.shared.budgets.room_for_reply(|| release.bytes()).await;
     Ok(written.reply(&ReleaseReply::of(release)))
 }

@@ -25,9 +25,11 @@ use crate::request::{Request, range};
 use bellwether_api::RequestBody;
 use bellwether_api::limits::{MAX_KEY_BYTES, MAX_RELEASE_BODY_BYTES, MAX_RELEASE_BYTES, MAX_TXN_OPS};
 use bellwether_api::long_reads::LongReadQueue;
+use bellwether_api::working_memory::Need;
 use bellwether_base::env::panics;
 use bellwether_base::error::Result;
 use bellwether_base::types::Revision;
+use bellwether_node::session::KeysSize;
 use bellwether_node::session::ReadOptions;
 use bellwether_node::session::ops::{
     Compare, Comparison, Delete, KeyRange, Put, RangeQuery, Txn, TxnDone, TxnOp, TxnReply, With,
@@ -502,8 +504,11 @@ pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiRe
     };
 
     let parsed = parse().await?;
-    let need = request.need_of_txn(&parsed.0, body.len());
-    let (_memory, (txn, ttls, asked)) = if let Some(memory) = request.try_reserve(need) {
+    let need = Need::of_txn(request.session, &parsed.0, request.long_reads()).await;
+    let need =
+        need.ok_or_else(ApiError::reply_too_large)? + Need::of(KeysSize { keys: 0, bytes: body.len() });
+    let budgets = &request.shared.budgets;
+    let (_memory, (txn, ttls, asked)) = if let Some(memory) = budgets.with_quorum.try_reserve(need) {
         (memory, parsed)
     } else {
         // It waits as its body, which is counted and far smaller.
@@ -512,11 +517,19 @@ pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiRe
     };
 
     let written = request.write(Transaction(txn, ttls, request.long_reads())).await?;
+    budgets.room_for_reply(|| written.result.replies.iter().map(read_bytes).sum()).await;
 
     let TxnDone { revision, succeeded, ref replies } = written.result;
     let branch = if succeeded { &asked.then } else { &asked.r#else };
     let results = branch.iter().zip(replies).map(|(asked, reply)| result(asked, reply));
     Ok(written.reply(&Reply { succeeded, revision, results: results.collect::<Result<_, _>>()? }))
+}
+
+fn read_bytes(reply: &TxnReply) -> usize {
+    match reply {
+        TxnReply::Range(found) => found.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum(),
+        _ => 0,
+    }
 }
 
 /// Whether a body is a valid transaction.
@@ -527,70 +540,4 @@ pub(crate) fn check(body: &Bytes) -> Result<(), ApiError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn txn(body: &str) -> Result<Txn, ApiError> {
-        let body = Bytes::copy_from_slice(body.as_bytes());
-        TxnBody::parse(&body)?.txn()
-    }
-
-    #[test]
-    fn conditions_and_operations() {
-        let asked = r#"{
-            "if": [{"key":"a","revision":4}, {"key":"b","exists":false}, {"key":"c","value":null},
-                   {"key":"d","is":">","version":2}, {"key":"e","lease":null}],
-            "then": [{"put":"a","value": null}, {"put":"t","value":"x y","encoding":"text"}, {"delete":"b"},
-                     {"deletePrefix":"tmp/"}, {"get":"c"}, {"getPrefix":""}]
-        }"#;
-        let txn = txn(asked).expect("valid");
-        let compares: Vec<_> = txn.compares.iter().map(|it| (it.comparison, it.with.clone())).collect();
-        let expected = [
-            (Comparison::Equal, With::ModRevision(4)),
-            (Comparison::Equal, With::Version(0)),
-            (Comparison::Equal, With::Value("null".into())),
-            (Comparison::Greater, With::Version(2)),
-            (Comparison::Equal, With::Lease(0)),
-        ];
-        assert_eq!(compares, expected);
-        let values = txn.success.iter().filter_map(|operation| match operation {
-            TxnOp::Put(put) => Some(&put.value[..]),
-            _ => None,
-        });
-        assert_eq!(values.collect::<Vec<_>>(), [&b"null"[..], b"x y"]);
-        assert_eq!(txn.success.len(), 6);
-        assert!(!only_reads(&txn));
-    }
-
-    #[test]
-    fn each_mistake_is_named() {
-        let many = format!(r#"{{"then":[{}{{"get":"a"}}]}}"#, r#"{"get":"a"},"#.repeat(MAX_TXN_OPS));
-        for (body, says) in [
-            (r#"{"when":[]}"#, "`if`, `then`, `else`"),
-            (r#"{"if":[{"key":"a","rev":1}]}"#, "createRevision"),
-            (r#"{"if":[{"key":"a"}]}"#, "exactly one of"),
-            (r#"{"if":[{"key":"a","version":1,"exists":true}]}"#, "exactly one of"),
-            (r#"{"if":[{"key":"a","exists":true,"is":"<"}]}"#, "exists"),
-            (r#"{"if":[{"key":"a","is":"<","value":10}]}"#, "as text"),
-            (r#"{"if":[{"key":"a","is":">","value": -1.5}]}"#, "as text"),
-            (r#"{"if":[{"key":"","exists":true}]}"#, "1 to 4096 bytes"),
-            (r#"{"if":[{"key":"a","lease":"none"}]}"#, "hexadecimal"),
-            (r#"{"then":[{"put":"a"}]}"#, "no value"),
-            (r#"{"then":[{"get":"a","delete":"a"}]}"#, "exactly one of"),
-            (r#"{"then":[{}]}"#, "exactly one of"),
-            (r#"{"then":[{"get":"a","value":1}]}"#, "only a put"),
-            (r#"{"then":[{"put":"a","value":1,"encoding":"text"}]}"#, "string"),
-            (r#"{"then":[{"put":"a","value":"?","encoding":"base64"}]}"#, "base64"),
-            (r#"{"then":[{"deletePrefix":""}]}"#, "empty"),
-            (r#"{"then":[{"put":"a","value":1},{"put":"a","value":2}]}"#, "only once"),
-            (r#"{"then":[{"put":"ab","value":1},{"deletePrefix":"a"}]}"#, "only once"),
-            (&many, "at most 128"),
-            (&format!(r#"{{"then":[{}]}}"#, ["{}"; 10_001].join(",")), "at most 10000"),
-            ("[", "Invalid JSON"),
-        ] {
-            let error = txn(body).expect_err(body);
-            assert!(error.text().contains(says), "{body}: {}", error.text());
-        }
-        assert!(txn(r#"{"then":[{"put":"a","value":1}],"else":[{"put":"a","value":2}]}"#).is_ok());
-    }
-}
+mod tests;

@@ -2,7 +2,7 @@
 //!
 //! One event has all changes of one revision, and its id is that revision. So a client that reconnects with the last
 //! id that it saw misses nothing and gets nothing twice, also on another node. The events come from the same watches
-//! as those of etcd's clients (the node's `watch`), so a client that does not read costs no memory.
+//! as those of etcd's clients (the node's `watch`), so a client that does not read costs only one event.
 //!
 //! Example: a client has seen revision 7 when its node ends. It asks another node with `Last-Event-ID: 7`, and
 //! gets the changes from revision 8 on. If that node is at revision 5, the stream is silent until it has
@@ -259,6 +259,10 @@ impl WatchStream {
 
     async fn next(&mut self) -> Result<Vec<u8>, ApiError> {
         while let Some(read) = &mut self.initial_keys {
+            self.long_reads.next_step().await;
+            if self.session.stream_budget().holds_up(read) {
+                self.session.stream_budget().room().await;
+            }
             let mut text = Vec::new();
             let has_more = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
             if !has_more.map_err(|error| error.at(None))? {
@@ -266,7 +270,6 @@ impl WatchStream {
                 sse::write_at(&mut text, revision, "current", &CurrentEvent { revision });
                 self.initial_keys = None;
             }
-            self.long_reads.next_step().await;
             if !text.is_empty() {
                 return Ok(text);
             }

@@ -204,6 +204,27 @@ async fn changes_before_a_compaction_reach_existing_watchers() {
 }
 
 #[tokio::test]
+async fn only_long_responses_wait_while_too_many_are_unread() {
+    let unread = crate::Budget::new(0);
+    let mut fixture = Fixture::new();
+    let (hub, _) = hub(&fixture, Limits { unread: unread.clone(), ..Limits::default() });
+    let mut stream = hub.open_stream().expect("room");
+    stream.create(spec(everything(), None)).expect("created");
+    let mut write = |value: &str| {
+        fixture.apply(vec![put("key".to_owned(), value.to_owned())]);
+        feed_all(&hub);
+        summarize(&take_all(&stream))
+    };
+
+    let (held, long) = (unread.charge(crate::SMALL_BYTES + 1), "v".repeat(crate::SMALL_BYTES));
+    assert_eq!(write("short"), ["short"]);
+    assert!(write(&long).is_empty());
+    assert!(write("later").is_empty(), "no event overtakes another");
+    drop(held);
+    assert_eq!(write("last").join(" "), format!("{long} later last"));
+}
+
+#[tokio::test]
 async fn a_slow_watcher_costs_no_memory_and_misses_nothing() {
     const CHANGES: usize = 2_000;
     let limits = Limits { window_bytes: 4_000, ..Limits::default() };

@@ -123,7 +123,7 @@ fn take(stream: &WatchStream) -> Option<Delivery> {
         match stream.step().expect("not ended") {
             StreamStep::Deliver(delivery) => return Some(delivery),
             StreamStep::Again => {}
-            StreamStep::Wait => return None,
+            StreamStep::NoRoom | StreamStep::Wait => return None,
         }
     }
 }
