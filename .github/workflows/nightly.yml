@@ -28,7 +28,7 @@ jobs:
           - {name: fuzz, steps: fuzz}
           - {name: processes, steps: volumes long tours queue traffic}
           - {name: grader, steps: grader laptop}
-          - {name: load, steps: benches sizing churn overload soak health}
+          - {name: load, steps: benches sizing churn floods overload soak health}
           - {name: etcd, steps: etcd robustness}
           - {name: etcd-suites, steps: end-to-end storage kubeadm}
           - {name: network, steps: network distant}

@@ -78,8 +78,9 @@ def limit_memory(stack, name, size):
 
 
 @contextlib.contextmanager
-def machines(disk_bytes, memory_bytes):
-    if not Path("/dev/loop-control").exists():
+def machines(disk_bytes, memory_bytes, **options):
+    """Without `disk_bytes`, the nodes use the disk of the test."""
+    if disk_bytes and not Path("/dev/loop-control").exists():
         pytest.skip("there are no loop devices")
     controllers = CGROUPS / "cgroup.subtree_control"
     if not (os.access(CGROUPS / "memory", os.W_OK) or (controllers.exists() and "memory" in controllers.read_text())):
@@ -87,9 +88,10 @@ def machines(disk_bytes, memory_bytes):
 
     with contextlib.ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sizing-")))
-        cluster = Machines(os.environ["BELLWETHER"], directory, "--cluster-secret-file=secret")
+        cluster = Machines(os.environ["BELLWETHER"], directory, "--cluster-secret-file=secret", **options)
         for node in cluster.names:
-            mount_disk(stack, cluster.data(node), disk_bytes)
+            if disk_bytes:
+                mount_disk(stack, cluster.data(node), disk_bytes)
             group = limit_memory(stack, f"{directory.name}-{node}", memory_bytes)
             script = directory / f"limited-{node}"
             script.write_text(f'#!/bin/sh\necho $$ >{group}/cgroup.procs && exec "{cluster.program}" "$@"\n')
