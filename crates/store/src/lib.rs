@@ -51,63 +51,118 @@
 //! The store accepts every committed entry, whatever its size. So callers must keep to its `budget`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
+#[path = "model/alarms.rs"]
 mod alarms;
+#[path = "apply/commands.rs"]
 mod apply;
+#[path = "model/author.rs"]
 mod author;
+#[path = "database/backend.rs"]
 mod backend;
+#[path = "transfer/backup/mod.rs"]
 mod backup;
+#[path = "upkeep/budget.rs"]
 mod budget;
+#[path = "database/check.rs"]
 mod check;
+#[path = "boot/checkpoint/mod.rs"]
 mod checkpoint;
+#[path = "database/compression.rs"]
 mod compression;
+#[path = "database/tables.rs"]
 mod database;
+#[path = "read/follow.rs"]
 mod follow;
+#[path = "model/frame.rs"]
 mod frame;
+#[path = "database/free_pages.rs"]
 mod free_pages;
+#[path = "transfer/hash.rs"]
 mod hash;
+#[path = "index/histories.rs"]
 mod histories;
+#[path = "state/responses.rs"]
 mod idempotency;
 mod index;
+#[path = "upkeep/inject_corruption.rs"]
 mod inject;
+#[path = "state/leases.rs"]
 mod leases;
+#[path = "boot/load.rs"]
 mod load;
+#[path = "database/meta.rs"]
 mod meta;
+#[path = "index/order.rs"]
 mod order;
+#[path = "database/pages/mod.rs"]
 mod pages;
+#[path = "database/bulk_load.rs"]
 mod part;
+#[path = "state/pins.rs"]
 mod pins;
+#[path = "boot/preflight.rs"]
 mod preflight;
+#[path = "state/queues.rs"]
 mod queues;
+#[path = "read/range.rs"]
 mod range;
+#[path = "read/range_history.rs"]
 mod range_history;
+#[path = "read/changes.rs"]
 mod read;
+#[path = "upkeep/defragment.rs"]
 mod rebuild;
+#[path = "database/row_cache.rs"]
 mod recent;
+#[path = "upkeep/reclaim.rs"]
 mod release;
+#[path = "transfer/relink.rs"]
 mod relink;
+#[path = "transfer/repair.rs"]
 pub mod repair;
+#[path = "model/reply.rs"]
 mod reply;
+#[path = "model/row.rs"]
 mod row;
+#[path = "database/all_rows.rs"]
 mod rows;
+#[path = "transfer/salvage.rs"]
 mod salvage;
+#[path = "read/scan.rs"]
 mod scan;
+#[path = "upkeep/timer.rs"]
 mod schedule;
+#[path = "upkeep/scrub.rs"]
 mod scrub;
+#[path = "transfer/snapshot/mod.rs"]
 mod snapshot;
+#[path = "read/sort.rs"]
 mod sort;
+#[path = "state/shared.rs"]
 mod state;
+#[path = "upkeep/sweep.rs"]
 mod sweep;
+#[path = "state/tail.rs"]
 mod tail;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[path = "state/timeline.rs"]
 mod timeline;
+#[path = "state/times.rs"]
 mod times;
+#[path = "upkeep/deletions.rs"]
 mod tombstones;
+#[path = "apply/txn.rs"]
 mod txn;
+#[path = "model/types.rs"]
 mod types;
+#[path = "model/users/mod.rs"]
 mod users;
+#[path = "database/verified_file.rs"]
 mod verified;
+#[path = "model/wire.rs"]
 mod wire;
+#[path = "upkeep/worker.rs"]
 mod worker;
 
 #[cfg(test)]
