@@ -8,12 +8,11 @@ use std::fmt::Debug;
 use std::io;
 use std::sync::{Arc, Weak};
 
-use super::database::{View, redb_error};
-use super::index::KeyIndex;
-use super::leases::Leases;
-use super::load::{LoadedKeys, LoadedRow};
-use super::row::RowId;
-use super::state::{SharedStore, StoreState};
+use crate::boot::load::{LoadedKeys, LoadedRow};
+use crate::database::{View, redb_error};
+use crate::index::KeyIndex;
+use crate::model::RowId;
+use crate::state::{Leases, SharedStore, StoreState};
 
 /// A running index may have spare capacity, up to this many times the size of a new one...
 const MAX_GROWTH: usize = 2;

@@ -1,13 +1,4 @@
-//! Applies commands: this module decides what each command means.
-//!
-//! Apply is deterministic: the result depends only on the state and the entry. So all replicas that
-//! applied the same entries have the same rows. Apply uses no clock and no random numbers, and
-//! nothing that depends on how far this replica has flushed or removed compacted rows.
-//!
-//! One command may change a million keys. Such a command is applied in small pieces, and readers
-//! can read between two pieces. Readers read at [`StoreState::visible`], so they see all changes of an
-//! entry or none. [`StoreState::is_long`] predicts that an entry will be slow, and the caller then
-//! applies that entry on a worker.
+//! Decides what each command means. A [`RevisionBuilder`] gives the rows of a command their revision.
 
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -15,16 +6,14 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
-use super::author::SharedAuthor;
-use super::database::invalid;
-use super::index::{Key, Latest, value_len};
-use super::queues::BatchWrites;
-use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
-use super::row::{Row, RowId, TailRow};
-use super::state::{StoreState, read_row};
-use super::types::{KeyRange, KeyValue, Lease, RangeQuery};
+use crate::index::{Latest, value_len};
+use crate::model::{
+    AlarmSet, Deleted, Granted, Incremented, Key, KeyRange, KeyValue, Lease, PutDone, RangeQuery, Reply, Row,
+    RowId, SharedAuthor, TailRow,
+};
+use crate::state::{BatchWrites, StoreState, read_row};
 use bellwether_base::env::planted::{Bug, is_planted};
-use bellwether_base::error::Refusal;
+use bellwether_base::error::{Refusal, invalid};
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::precondition::Is;
 use bellwether_base::proto::log::{
@@ -133,7 +122,7 @@ impl<'a> Applier<'a> {
     /// Executes a command that has passed the checks for permissions and alarms.
     pub(crate) fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
-        let builder = &mut RevisionBuilder::after(self.revision, self.author_of_command(command));
+        let builder = &mut RevisionBuilder::after(self.revision, self.applied.author_of_command(command));
         match &command.op {
             Some(Op::Put(put)) => self.standalone_put(put, condition, builder),
             Some(Op::Delete(delete)) if delete.range_end.is_empty() => {
@@ -544,25 +533,4 @@ fn check_precondition(
 
 fn invalid_command(why: &'static str) -> Reply {
     Reply::Refused { why: Refusal::Invalid(why.into()) }
-}
-
-impl KeyRange {
-    /// The range of a request, by etcd's convention. An empty end means one key, and an end of one
-    /// zero byte means all keys from `key` on.
-    pub fn of_request(key: &Bytes, range_end: &Bytes) -> Self {
-        match &range_end[..] {
-            [] => KeyRange::One(key.clone()),
-            [0] => KeyRange::From(key.clone()),
-            _ => KeyRange::Between(key.clone(), range_end.clone()),
-        }
-    }
-
-    /// The reverse of [`KeyRange::of_request`].
-    pub fn into_request(self) -> (Bytes, Bytes) {
-        match self {
-            KeyRange::One(key) => (key, Bytes::new()),
-            KeyRange::Between(start, end) => (start, end),
-            KeyRange::From(start) => (start, Bytes::from_static(&[0])),
-        }
-    }
 }

@@ -8,25 +8,19 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-use super::checkpoint::Checkpoint;
-use super::compression::StoredRow;
-use super::database::{View, invalid};
-use super::idempotency::ResponseCache;
-use super::index::{IndexBuilder, Key, KeyIndex, Latest};
-use super::leases::Leases;
-use super::row::RowId;
-use super::rows;
-use super::state::StoreState;
-use super::tail::Tail;
-use super::times::Times;
+use crate::database::{StoredRow, View, all_rows};
+use crate::index::{IndexBuilder, KeyIndex, Latest};
+use crate::model::{Key, RowId};
+use crate::state::{Leases, ResponseCache, StoreState, Tail, Times};
 use bellwether_base::env::workers::Workers;
+use bellwether_base::error::invalid;
 use bellwether_base::types::Revision;
 
 /// The number of rows that one step reads from the database while the previous step fills the index.
 const VERSIONS_PER_STEP: usize = 500;
 
 /// The parts of a row that the index needs.
-pub(super) struct LoadedRow {
+pub(crate) struct LoadedRow {
     key: Key,
     version: Latest,
     lease: i64,
@@ -42,7 +36,7 @@ impl LoadedRow {
 
 /// The keys that are loaded so far.
 #[derive(Default)]
-pub(super) struct LoadedKeys {
+pub(crate) struct LoadedKeys {
     pub index: IndexBuilder,
     /// The keys whose newest version has a lease.
     pub leased: BTreeMap<Key, i64>,
@@ -82,24 +76,6 @@ impl LoadedKeys {
 }
 
 impl StoreState {
-    /// Loads the state with the help of the checkpoint, if possible.
-    pub(crate) fn open(
-        view: Arc<View>,
-        checkpoint: io::Result<Option<Checkpoint>>,
-        workers: &Workers,
-    ) -> io::Result<Self> {
-        let followed =
-            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.catch_up(&view, workers)).transpose());
-        match followed {
-            Ok(Some(state)) => return Ok(state),
-            Ok(None) => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole database")
-            }
-        }
-        Self::load(view, workers)
-    }
-
     /// Loads the state from all rows.
     pub(crate) fn load(view: Arc<View>, workers: &Workers) -> io::Result<Self> {
         Self::continued(view, LoadedKeys::default(), 0, workers)
@@ -114,7 +90,7 @@ impl StoreState {
     ) -> io::Result<Self> {
         let read = |add: &mut dyn FnMut(Vec<LoadedRow>) -> io::Result<()>| {
             let mut rows = Vec::with_capacity(VERSIONS_PER_STEP);
-            rows::scan_after(&view, upto, &mut |run| {
+            all_rows::scan_after(&view, upto, &mut |run| {
                 for (id, encoded) in run {
                     rows.push(LoadedRow::decode(id, encoded)?);
                     if rows.len() == VERSIONS_PER_STEP {

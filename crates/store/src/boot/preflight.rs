@@ -3,11 +3,9 @@
 use std::io;
 use std::sync::Arc;
 
-use super::check;
-use super::checkpoint::{self, Checkpoint};
-use super::database::STATE_FILE;
-use super::types::AppliedState;
-use super::verified::VerifiedFile;
+use crate::boot::checkpoint::{self, Checkpoint};
+use crate::database::{STATE_FILE, VerifiedFile, check};
+use crate::model::AppliedState;
 use bellwether_base::env::{Disk, File, Workers};
 use bellwether_base::types::Revision;
 
@@ -16,9 +14,9 @@ pub struct CheckedDatabase {
     pub revision: Revision,
     /// Whether this state came as a snapshot from a leader, and no entry was applied since.
     pub is_received: bool,
-    pub(super) checkpoint: io::Result<Option<Checkpoint>>,
+    pub(crate) checkpoint: io::Result<Option<Checkpoint>>,
     /// The file, with the checksums of the pages that the check has verified.
-    pub(super) file: Arc<VerifiedFile>,
+    pub(crate) file: Arc<VerifiedFile>,
 }
 
 /// The error inside an [`io::Error`] that says that the database has wrong contents, or that a read of it has failed.

@@ -4,16 +4,16 @@ use std::io;
 use std::sync::Arc;
 
 use super::compression::StoredRow;
-use super::database::View;
 use super::pages::{InOrder, ReadAhead};
-use super::row::RowId;
+use super::tables::View;
+use crate::model::RowId;
 use bellwether_base::types::Revision;
 
 type OnRows<'a> = dyn FnMut(&mut dyn Iterator<Item = (RowId, &[u8])>) -> io::Result<()> + 'a;
 
 /// Visits the rows after this revision in runs, none of which is empty. A run has consecutive rows in their order, and
 /// the runs come in the order of the file.
-pub(super) fn scan_after(view: &View, revision: Revision, each: &mut OnRows<'_>) -> io::Result<()> {
+pub(crate) fn scan_after(view: &View, revision: Revision, each: &mut OnRows<'_>) -> io::Result<()> {
     let is_wanted = |key: &[u8]| RowId::from_stored_key(key).revision > revision;
     let scanned = view.table_of_rows(&is_wanted).and_then(|table| {
         table.scan(&mut |items| {
@@ -26,7 +26,7 @@ pub(super) fn scan_after(view: &View, revision: Revision, each: &mut OnRows<'_>)
 }
 
 /// All rows of a view, in their order.
-pub(super) struct AllRows {
+pub(crate) struct AllRows {
     /// Opened for the first row, because consensus begins a snapshot on its own thread, and usually never sends it.
     rows: Option<InOrder>,
     memory: Arc<ReadAhead>,

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-use super::database::STATE_FILE;
-use super::verified::VerifiedFile;
+use super::STATE_FILE;
+use super::verified_file::VerifiedFile;
 use bellwether_base::env::File;
 
 /// Records the first sign of corruption: a page has changed, or cannot be read. Clones share it.
@@ -15,7 +15,7 @@ use bellwether_base::env::File;
 /// The flag is never cleared, because redb refuses all calls after one has failed. Only a restart shows whether
 /// data is really lost, or whether the fault affected just a free page or a single read.
 #[derive(Clone, Debug, Default)]
-pub(super) struct CorruptionFlag(watch::Sender<Option<String>>);
+pub(crate) struct CorruptionFlag(watch::Sender<Option<String>>);
 
 impl CorruptionFlag {
     /// Records the failure, and returns the error for the caller whose read has failed.

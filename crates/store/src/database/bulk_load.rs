@@ -3,8 +3,8 @@
 use std::io;
 
 use super::compression::RowBytes;
-use super::database::Database;
-use super::row::RowId;
+use super::tables::Database;
+use crate::model::RowId;
 
 /// The size of a full part. The database's cache is several times as large.
 const FULL_BYTES: usize = 1024 * 1024;
@@ -13,7 +13,7 @@ const SYNC_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Encoded rows, one directly after the other.
 #[derive(Default)]
-pub(super) struct Part {
+pub(crate) struct Part {
     /// The end of each row in `bytes`.
     ends: Vec<(RowId, usize)>,
     bytes: Vec<u8>,
@@ -38,7 +38,7 @@ impl Part {
 }
 
 /// Bulk-loads rows into a new database, part by part.
-pub(super) struct BulkLoader<'a> {
+pub(crate) struct BulkLoader<'a> {
     database: &'a Database,
     compresses: bool,
     added: RowBytes,

@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use redb::{DatabaseError, ReadableDatabase, StorageError};
 
-use super::database::{STATE_FILE, builder, invalid, read_meta, redb_error};
 use super::meta::Meta;
-use super::{free_pages, pages};
+use super::tables::{builder, read_meta, redb_error};
+use super::{STATE_FILE, free_pages, pages};
 use bellwether_base::env::File;
 use bellwether_base::env::scratch::Scratch;
+use bellwether_base::error::invalid;
 
 /// The size of redb's page cache while it reads the meta record, in bytes.
 const CACHE_BYTES: usize = 128 * 1024;
@@ -17,7 +18,7 @@ const CUT_SHORT: &str = "it has been cut short";
 
 /// Checks the database, and returns its meta record. redb alone would open a database with a flipped bit, and the node
 /// would serve the wrong value.
-pub(super) fn read(file: &Arc<dyn File>) -> io::Result<Meta> {
+pub(crate) fn read(file: &Arc<dyn File>) -> io::Result<Meta> {
     // redb would initialize an empty file as a new database. But the file gets its name only once it is complete,
     // so an empty one is corrupt.
     if file.len()? == 0 {

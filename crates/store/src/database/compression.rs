@@ -17,8 +17,8 @@ use std::ops::AddAssign;
 use prost::encoding::{decode_varint, encode_varint};
 use zstd::bulk::{Compressor, Decompressor};
 
-use super::database::invalid;
-use super::row::RowRef;
+use crate::model::RowRef;
+use bellwether_base::error::invalid;
 
 /// The first format of log entries whose readers can all open a database with compressed rows.
 const FIRST_ENTRY_FORMAT: u32 = 6;
@@ -39,13 +39,13 @@ thread_local! {
 }
 
 /// Whether a cluster that has applied an entry in this format can no longer roll back to a version without compression.
-pub(super) fn is_allowed(entry_format: u32) -> bool {
+pub(crate) fn is_allowed(entry_format: u32) -> bool {
     entry_format >= FIRST_ENTRY_FORMAT
 }
 
 /// The size of some rows of the database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct RowBytes {
+pub(crate) struct RowBytes {
     /// Their canonical encodings, which are the same on all replicas.
     pub canonical: u64,
     /// The part of `canonical` that compression saves.
@@ -61,7 +61,7 @@ impl AddAssign for RowBytes {
 
 /// A row as it is stored in the database.
 #[derive(Clone, Copy)]
-pub(super) struct StoredRow<'a> {
+pub(crate) struct StoredRow<'a> {
     stored: &'a [u8],
     /// The part of `stored` that has the layout of the canonical encoding.
     body: &'a [u8],

@@ -1,7 +1,7 @@
 //! Finds the pages of the database file that redb's allocator has free.
 //!
 //! redb reuses free pages, but the file system still counts them. So deleting keys would not help a full disk, which
-//! has no room for a `rebuild` either. The worker therefore punches holes where the free pages are.
+//! has no room for a defragmentation either. The worker therefore punches holes where the free pages are.
 //!
 //! Each of our commits stores the allocator's state. A page that is free there belongs neither to that commit nor to
 //! an open view, because redb may overwrite it at any time. The layout is that of the one version of redb that we
@@ -10,17 +10,16 @@
 use std::io;
 use std::ops::Range;
 
-use bellwether_base::env::File;
-
-use super::database::invalid;
 use super::pages::{PAGE_BYTES, Pages, REGION_PAGES, Visit, number};
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 /// The first byte of the key of a region's record.
 const REGION: u8 = 3;
 const MAX_REGIONS: u64 = 1 << 20;
 
 /// The numbers of the pages that were free at the last commit, in order.
-pub(super) fn find(file: &dyn File) -> io::Result<Vec<Range<u64>>> {
+pub(crate) fn find(file: &dyn File) -> io::Result<Vec<Range<u64>>> {
     read(file).map(|allocator| allocator.free)
 }
 

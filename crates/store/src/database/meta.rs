@@ -6,13 +6,9 @@ use bytes::Bytes;
 use prost::Message;
 use rand::Rng as _;
 
-use super::alarms::{Alarms, StoredAlarm};
-use super::author;
 use super::compression::{self, RowBytes};
-use super::row::RowId;
-use super::sweep::Sweep;
-use super::types::{AppliedMembership, AppliedState};
-use super::users::Users;
+use super::sweep_progress::Sweep;
+use crate::model::{Alarms, AppliedMembership, AppliedState, RowId, StoredAlarm, Users, author};
 use bellwether_base::env::random::rng;
 use bellwether_base::error::invalid;
 use bellwether_base::proto::log;
@@ -26,7 +22,7 @@ const FORMAT_WITH_AUTHORS: u32 = 4;
 
 /// Describes the state that the rows belong to. This record is also the header of a snapshot.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Meta {
+pub(crate) struct Meta {
     #[prost(uint32, tag = "1")]
     pub format: u32,
     #[prost(message, optional, tag = "2")]

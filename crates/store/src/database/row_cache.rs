@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use quick_cache::unsync::{Cache, DefaultLifecycle};
 use quick_cache::{OptionsBuilder, Weighter};
 
-use super::row::RowId;
+use crate::model::RowId;
 
 /// The memory of a row besides its encoding: its place in the cache, and its reference count.
 const ROW_BYTES: usize = 104;
@@ -21,7 +21,7 @@ const CACHE_LINE_BYTES: usize = 64;
 /// The CPU prefetches the rest of a longer value by itself.
 const PREFETCHED_LINES: usize = 8;
 
-pub(super) struct RowCache(Mutex<Cache<RowId, Bytes, Size, DefaultHashBuilder>>);
+pub(crate) struct RowCache(Mutex<Cache<RowId, Bytes, Size, DefaultHashBuilder>>);
 
 #[derive(Clone)]
 struct Size;

@@ -1,4 +1,4 @@
-//! The database: the redb file `state.redb`, on our own disk interface.
+//! Reads and writes the database through redb, on our own disk interface.
 //!
 //! The database has these redb tables: the rows, the leases, the responses to commands with idempotency
 //! keys, the times of the revisions, and one record that says which state they belong to. All of them
@@ -15,26 +15,19 @@ use redb::{CursorMut, Durability, OwnedRange, ReadOnlyTable, ReadableDatabase, T
 use redb::{ReadableTable as _, ReadableTableMetadata as _, TableHandle as _};
 
 use super::backend::{Backend, CorruptionFlag};
+use super::bulk_load::Part;
 use super::compression::{RowBytes, RowCompressor, StoredRow};
-use super::free_pages;
-use super::idempotency::ResponseHeader;
 use super::meta::{FORMAT, Meta};
 use super::pages::{Header, Table};
-use super::part::Part;
-use super::recent::RowCache;
-use super::row::{RowId, RowRef, share_row};
-use super::sweep::Sweep;
-use super::times::TimeSample;
-use super::types::{AppliedState, KeyValue, Lease};
-use super::verified::VerifiedFile;
+use super::row_cache::RowCache;
+use super::sweep_progress::Sweep;
+use super::verified_file::VerifiedFile;
+use super::{NEW_STATE_FILE, STATE_FILE, free_pages};
+use crate::model::{AppliedState, KeyValue, Lease, ResponseHeader, RowId, RowRef, TimeSample, share_row};
 use bellwether_base::env::{Disk, File};
-pub(super) use bellwether_base::error::invalid;
+use bellwether_base::error::invalid;
 use bellwether_base::types::Revision;
 
-pub(super) const STATE_FILE: &str = "state.redb";
-/// A database that is being made. The file is renamed to [`STATE_FILE`] once it is complete and on
-/// disk. If it exists at startup, it is left over from a crash and is removed.
-pub(super) const NEW_STATE_FILE: &str = "state.redb.new";
 /// The size of redb's page cache, in bytes. The cache holds the upper levels of the tree for tens
 /// of millions of rows, and the operating system caches the rest. An idle node may use 25 MB in
 /// all.
@@ -49,10 +42,10 @@ const TIMES: TableDefinition<u64, (u64, u64, u64)> = TableDefinition::new("times
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const META_KEY: &str = "state";
 
-pub(super) type RowsWriter<'txn> = redb::Table<'txn, (u64, u32), &'static [u8]>;
+pub(crate) type RowsWriter<'txn> = redb::Table<'txn, (u64, u32), &'static [u8]>;
 
 /// The redb tables that a transaction writes to.
-pub(super) struct Writer<'txn> {
+pub(crate) struct Writer<'txn> {
     pub rows: RowsWriter<'txn>,
     leases: redb::Table<'txn, i64, &'static [u8]>,
     responses: redb::Table<'txn, u64, &'static [u8]>,
@@ -60,7 +53,7 @@ pub(super) struct Writer<'txn> {
 }
 
 /// Adds rows after the last row of the database.
-pub(super) struct Appender<'a> {
+pub(crate) struct Appender<'a> {
     end: CursorMut<'a, (u64, u32), &'static [u8]>,
     /// `None` if this database must not have compressed rows.
     compressor: Option<RowCompressor>,
@@ -143,11 +136,11 @@ impl Writer<'_> {
     }
 }
 
-pub(super) type RowsRange = OwnedRange<(u64, u32), &'static [u8]>;
-pub(super) type ResponsesRange = OwnedRange<u64, &'static [u8]>;
+pub(crate) type RowsRange = OwnedRange<(u64, u32), &'static [u8]>;
+pub(crate) type ResponsesRange = OwnedRange<u64, &'static [u8]>;
 
 /// Converts an error of redb. An I/O error stays as it was.
-pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
+pub(crate) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
     match error.into() {
         redb::Error::Io(error) => error,
         redb::Error::PreviousIo => {
@@ -158,7 +151,7 @@ pub(super) fn redb_error(error: impl Into<redb::Error>) -> io::Error {
 }
 
 /// The open database. Only the store's worker writes to it.
-pub(super) struct Database {
+pub(crate) struct Database {
     db: Arc<redb::Database>,
     file: Arc<VerifiedFile>,
     /// Shared with the databases that replace this one.
@@ -170,7 +163,7 @@ pub(super) struct Database {
     disk: Arc<dyn Disk>,
 }
 
-pub(super) fn builder(cache_bytes: usize) -> redb::Builder {
+pub(crate) fn builder(cache_bytes: usize) -> redb::Builder {
     let mut builder = redb::Builder::new();
     builder.set_cache_size(cache_bytes);
     builder
@@ -397,7 +390,7 @@ impl Database {
     }
 }
 
-pub(super) fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
+pub(crate) fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
     let record = txn.open_table(META).map_err(redb_error)?;
     let meta = record.get(META_KEY).map_err(redb_error)?;
     Meta::read(meta.ok_or_else(|| invalid("state.redb lacks its meta record"))?.value())
@@ -405,7 +398,7 @@ pub(super) fn read_meta(txn: &redb::ReadTransaction) -> io::Result<Meta> {
 
 /// A consistent state of the database. redb keeps the old pages while a view exists, and the database
 /// stays open even after another one has replaced it.
-pub(super) struct View {
+pub(crate) struct View {
     rows: ReadOnlyTable<(u64, u32), &'static [u8]>,
     leases: ReadOnlyTable<i64, &'static [u8]>,
     responses: ReadOnlyTable<u64, &'static [u8]>,

@@ -15,10 +15,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::database::invalid;
 use super::pages::Header;
 use bellwether_base::env::File;
 use bellwether_base::env::planted::{Bug, is_planted};
+use bellwether_base::error::invalid;
 
 /// redb reads and writes whole pages of this size, or multiples of it. Only its header is shorter.
 const PAGE_BYTES: usize = super::pages::PAGE_BYTES as usize;
@@ -28,7 +28,7 @@ const STEP_PAGES: usize = 64;
 const UNKNOWN: u32 = 0;
 
 #[derive(Debug)]
-pub(super) struct VerifiedFile {
+pub(crate) struct VerifiedFile {
     file: Arc<dyn File>,
     /// The checksum of each page. Page 0 has none, because it has the header.
     checksums: RwLock<Vec<u32>>,
@@ -235,6 +235,6 @@ impl File for VerifiedFile {
 }
 
 /// The size of these pages.
-pub(super) fn bytes_of(pages: &Range<usize>) -> u64 {
+pub(crate) fn bytes_of(pages: &Range<usize>) -> u64 {
     (pages.len() * PAGE_BYTES) as u64
 }

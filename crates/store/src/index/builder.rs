@@ -3,10 +3,10 @@
 use std::io;
 use std::ops::RangeInclusive;
 
+use super::histories::{Histories, HistoriesBuilder, SlottedKey};
+use super::order::KeyOrder;
 use super::totals::{LiveTimeline, Totals};
 use super::{History, Key, KeyIndex, Latest, Updated, update};
-use crate::histories::{Histories, HistoriesBuilder, SlottedKey};
-use crate::order::KeyOrder;
 use bellwether_base::types::Revision;
 
 /// The keys of a checkpoint, which come in ascending order and with their whole histories.

@@ -10,7 +10,8 @@ use std::ops::{Index, IndexMut};
 
 use hashbrown::{DefaultHashBuilder, HashTable};
 
-use super::index::{History, Key};
+use super::History;
+use crate::model::Key;
 
 /// The number of hash tables. A full table moves all its keys to a larger one, and no reader can
 /// use the index meanwhile. With this many tables, even ten million keys move in steps of a few

@@ -1,7 +1,7 @@
 //! The key index knows the versions of each key: the ids of their rows.
 //!
 //! The index is in memory. On open it is rebuilt from the database, or mostly from a `checkpoint` if
-//! one fits.
+//! one fits. It has exactly one version for each row in the tail or the database.
 //!
 //! Keys are found by hash (`histories`). A search in an ordered tree of 100 thousand keys misses the CPU cache a
 //! dozen times, and took a third of a follower's time. The order of the keys is stored separately (`order`), for
@@ -13,6 +13,8 @@
 //! then every structure gives its memory back.
 
 mod builder;
+mod histories;
+mod order;
 mod totals;
 
 use std::collections::VecDeque;
@@ -21,13 +23,12 @@ use std::iter;
 use std::ops::Bound;
 
 pub(super) use self::builder::{IndexBuilder, SortedKeys};
+use self::histories::{Histories, SlottedKey, is_oversized};
+use self::order::{KeyOrder, is_before};
 pub use self::totals::IndexMemory;
 use self::totals::Totals;
-use super::compression::StoredRow;
-use super::histories::{Histories, SlottedKey, is_oversized};
-use super::order::{KeyOrder, is_before};
-use super::row::{RowId, RowRef};
-use super::types::KeyRange;
+use crate::database::StoredRow;
+use crate::model::{Key, KeyRange, RowId, RowRef};
 use bellwether_base::types::Revision;
 
 /// The newest version of a key, with all that is needed to make the next version without the database.
@@ -233,8 +234,6 @@ impl History {
         }
     }
 }
-
-pub(super) type Key = hipstr::HipByt<'static>;
 
 /// The change that a new version made to the history of its key.
 struct Updated {

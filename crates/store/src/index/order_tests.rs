@@ -4,7 +4,7 @@ use std::collections::btree_map::Entry;
 use proptest::prelude::*;
 
 use super::*;
-use crate::index::Key;
+use crate::model::Key;
 
 /// Keys that are close to each other, so that blocks fill up and become empty.
 fn key(number: u16) -> Key {

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use super::{History, Older};
-use crate::tombstones::cost;
+use crate::database::tombstones::cost;
 use bellwether_base::types::Revision;
 
 /// The memory of a key with up to two versions: its slot, its place in the order, and its share of a hash table.

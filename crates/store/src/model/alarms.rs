@@ -28,7 +28,7 @@ pub struct Alarms(Option<Arc<Vec<RaisedAlarm>>>);
 
 /// An alarm in the database's record and in a snapshot's header.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct StoredAlarm {
+pub(crate) struct StoredAlarm {
     #[prost(uint64, tag = "1")]
     member: u64,
     #[prost(enumeration = "AlarmKind", tag = "2")]
@@ -67,14 +67,14 @@ impl Alarms {
         }
     }
 
-    pub(super) fn store(&self) -> Vec<StoredAlarm> {
+    pub(crate) fn store(&self) -> Vec<StoredAlarm> {
         self.all()
             .iter()
             .map(|alarm| StoredAlarm { member: alarm.member.0, kind: alarm.kind.into() })
             .collect()
     }
 
-    pub(super) fn load(stored: &[StoredAlarm]) -> Self {
+    pub(crate) fn load(stored: &[StoredAlarm]) -> Self {
         let mut all: Vec<_> = stored
             .iter()
             .map(|alarm| RaisedAlarm { member: MemberId(alarm.member), kind: alarm.kind() })

@@ -5,10 +5,8 @@
 
 use std::sync::Arc;
 
-use super::state::StoreState;
-use super::{ReadError, Store};
+use super::applied::AppliedState;
 use bellwether_base::proto::log::{Command, caller, command::Op};
-use bellwether_base::types::Revision;
 
 /// The first format of log entries whose readers can all open a database with authors.
 const FIRST_ENTRY_FORMAT: u32 = 7;
@@ -27,7 +25,7 @@ pub enum Author<Name = String> {
 }
 
 /// An author as the rows of one command share it. The pointer is thin, because tombstones must stay small.
-pub(super) type SharedAuthor = Option<Arc<Author>>;
+pub(crate) type SharedAuthor = Option<Arc<Author>>;
 
 impl Author {
     pub fn as_ref(&self) -> Author<&str> {
@@ -56,20 +54,20 @@ impl Author<&str> {
 }
 
 /// Whether a cluster that has applied an entry in this format can no longer roll back to a version without authors.
-pub(super) fn is_recorded(entry_format: u32) -> bool {
+pub(crate) fn is_recorded(entry_format: u32) -> bool {
     entry_format >= FIRST_ENTRY_FORMAT
 }
 
-impl StoreState {
+impl AppliedState {
     /// The author of the rows that this command makes.
     pub(crate) fn author_of_command(&self, command: &Command) -> SharedAuthor {
-        if !is_recorded(self.applied.format) {
+        if !is_recorded(self.format) {
             return None;
         }
         let author = match (&command.op, command.caller.as_ref().and_then(|caller| caller.who.as_ref())) {
             (Some(Op::LeaseExpire(_)), _) => Author::Expiry,
             // Without authentication, apply has not checked the name.
-            (_, Some(caller::Who::User(name))) if self.applied.users.auth_enabled() => Author::user(name),
+            (_, Some(caller::Who::User(name))) if self.users.auth_enabled() => Author::user(name),
             _ => return None,
         };
         Some(Arc::new(author))
@@ -77,25 +75,7 @@ impl StoreState {
 
     /// The most that an author can add to a row, whichever user writes next.
     pub(crate) fn max_author_bytes(&self) -> u64 {
-        let name_bytes = self.applied.users.longest_name_bytes().min(MAX_NAME_BYTES);
-        if is_recorded(self.applied.format) { (OVERHEAD_BYTES + name_bytes) as u64 } else { 0 }
-    }
-}
-
-impl Store {
-    /// The author of the key's change at this revision. `None` also if that change is compacted.
-    pub fn author_of(&self, key: &[u8], revision: Revision) -> Result<Option<Author>, ReadError> {
-        let state = self.inner.shared.state.read();
-        let version = state.index.history(key).and_then(|history| history.newest_before(revision + 1).next());
-        let Some(id) = version.map(|version| version.id()).filter(|id| id.revision == revision) else {
-            return Ok(None);
-        };
-        if let Some(row) = state.tail.get(id) {
-            return Ok(row.as_ref().author.map(Author::into_owned));
-        }
-
-        let view = state.view.clone();
-        drop(state);
-        Ok(view.row_without_value(id, |row| row.author.map(Author::into_owned))?)
+        let name_bytes = self.users.longest_name_bytes().min(MAX_NAME_BYTES);
+        if is_recorded(self.format) { (OVERHEAD_BYTES + name_bytes) as u64 } else { 0 }
     }
 }

@@ -5,22 +5,22 @@ use std::io;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
-
-use crate::database::invalid;
-use crate::row::RowId;
-use crate::types::Lease;
-use bellwether_base::env::File;
 use prost::encoding::{decode_varint, encode_varint};
+
+use super::row::RowId;
+use super::types::Lease;
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 /// A type of stream: the bytes at its beginning, and its name in errors.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stream {
+pub(crate) struct Stream {
     pub magic: &'static [u8; 8],
     pub name: &'static str,
 }
 
-pub(super) const SNAPSHOT: Stream = Stream { magic: b"bwsnap1\n", name: "snapshot" };
-pub(super) const CHECKPOINT: Stream = Stream { magic: b"bwindex\n", name: "checkpoint" };
+pub(crate) const SNAPSHOT: Stream = Stream { magic: b"bwsnap1\n", name: "snapshot" };
+pub(crate) const CHECKPOINT: Stream = Stream { magic: b"bwindex\n", name: "checkpoint" };
 
 /// The size of the header: kind (1), raw length (4), stored length (4), CRC32C (4). Numbers are
 /// little-endian.
@@ -33,7 +33,7 @@ const MAX_FRAME_BYTES: usize = 256 * 1024 * 1024;
 const ZSTD_LEVEL: i32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Header = 1,
     Rows = 2,
     Footer = 3,
@@ -65,7 +65,7 @@ impl Kind {
 
 /// The content of a snapshot's footer.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct Footer {
+pub(crate) struct Footer {
     #[prost(uint64, tag = "1")]
     pub rows: u64,
     /// The BLAKE3 hash of the raw bytes of all frames before the footer.
@@ -78,7 +78,7 @@ pub(super) struct Footer {
 }
 
 /// Appends a frame to `out`. All frames except header and footer are compressed.
-pub(super) fn write(kind: Kind, raw: &[u8], out: &mut BytesMut) -> io::Result<()> {
+pub(crate) fn write(kind: Kind, raw: &[u8], out: &mut BytesMut) -> io::Result<()> {
     let compressed;
     let stored = if kind.is_compressed() {
         compressed = zstd::bulk::compress(raw, ZSTD_LEVEL)?;
@@ -109,7 +109,7 @@ fn checksum(kind: u8, lengths: [u32; 2], stored: &[u8]) -> u32 {
 }
 
 /// Reads frames from a file, one after the other.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     stream: Stream,
     file: &'a Arc<dyn File>,
     offset: u64,
@@ -184,25 +184,25 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a lease to a part.
-pub(super) fn put_lease(id: i64, lease: Lease, part: &mut Vec<u8>) {
+pub(crate) fn put_lease(id: i64, lease: Lease, part: &mut Vec<u8>) {
     put_response(id.cast_unsigned(), &lease.encode(), part);
 }
 
 /// Takes a lease from the front of a part.
-pub(super) fn take_lease(part: &mut &[u8]) -> io::Result<(i64, Lease)> {
+pub(crate) fn take_lease(part: &mut &[u8]) -> io::Result<(i64, Lease)> {
     let (id, encoded) = take_response(part)?;
     Ok((id.cast_signed(), Lease::decode(encoded)?))
 }
 
 /// Appends a stored response to a part.
-pub(super) fn put_response(number: u64, encoded: &[u8], part: &mut Vec<u8>) {
+pub(crate) fn put_response(number: u64, encoded: &[u8], part: &mut Vec<u8>) {
     encode_varint(number, part);
     encode_varint(encoded.len() as u64, part);
     part.extend_from_slice(encoded);
 }
 
 /// Takes a stored response from the front of a part.
-pub(super) fn take_response<'a>(part: &mut &'a [u8]) -> io::Result<(u64, &'a [u8])> {
+pub(crate) fn take_response<'a>(part: &mut &'a [u8]) -> io::Result<(u64, &'a [u8])> {
     let cut = || invalid("a part of the snapshot ends inside a lease or a stored response");
     let number = decode_varint(part).map_err(|_| cut())?;
     let len = usize::try_from(decode_varint(part).map_err(|_| cut())?).map_err(|_| cut())?;
@@ -212,7 +212,7 @@ pub(super) fn take_response<'a>(part: &mut &'a [u8]) -> io::Result<(u64, &'a [u8
 }
 
 /// Appends a row to a part.
-pub(super) fn put_row(id: RowId, encoded: &[u8], part: &mut Vec<u8>) {
+pub(crate) fn put_row(id: RowId, encoded: &[u8], part: &mut Vec<u8>) {
     encode_varint(id.revision, part);
     encode_varint(id.sub.into(), part);
     encode_varint(encoded.len() as u64, part);
@@ -220,7 +220,7 @@ pub(super) fn put_row(id: RowId, encoded: &[u8], part: &mut Vec<u8>) {
 }
 
 /// Takes a row from the front of a part.
-pub(super) fn take_row<'a>(part: &mut &'a [u8]) -> io::Result<(RowId, &'a [u8])> {
+pub(crate) fn take_row<'a>(part: &mut &'a [u8]) -> io::Result<(RowId, &'a [u8])> {
     let cut = || invalid("a part of the snapshot ends inside a row");
     let mut number = || decode_varint(part).map_err(|_| cut());
     let (revision, sub, len) = (number()?, number()?, number()?);

@@ -3,10 +3,9 @@
 //! Apply returns a [`Reply`] for each command. A caller knows which command it has sent, and takes the result out of
 //! the reply with `try_into`: for example, a [`PutDone`] after a put.
 
+use super::types::{KeyValue, RangeResult};
 use bellwether_base::error::{Error, Refusal};
 use bellwether_base::types::Revision;
-
-use crate::{KeyValue, RangeResult};
 
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]

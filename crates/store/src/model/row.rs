@@ -10,8 +10,7 @@ use bytes::{Buf, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::author::{Author, SharedAuthor};
-use super::index::Key;
-use super::types::{Change, HistoryRow, KeyValue};
+use super::types::{Change, KeyValue};
 use bellwether_base::types::Revision;
 
 /// A row with an author begins with one of these marks. No other row does, because a row without a previous revision
@@ -19,10 +18,12 @@ use bellwether_base::types::Revision;
 const BY_USER: [u8; 2] = [0, 2];
 const BY_EXPIRY: [u8; 2] = [0, 3];
 
+pub(crate) type Key = hipstr::HipByt<'static>;
+
 /// The id of a row: its revision, and its number among the changes that one command made at that
 /// revision.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct RowId {
+pub(crate) struct RowId {
     pub revision: Revision,
     pub sub: u32,
 }
@@ -53,7 +54,7 @@ impl RowId {
 
 /// A row that owns its bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Row {
+pub(crate) struct Row {
     /// The row that this row replaces, or `None` if this row creates the key. Compaction can remove
     /// the replaced row once this row is compacted too.
     pub previous: Option<RowId>,
@@ -111,7 +112,7 @@ impl Row {
 
 /// A row in the tail. Other writes wait while a command deletes its keys, and most of that time goes into
 /// fresh memory for the tombstones. So a tombstone is small, and shares its key with the index.
-pub(super) enum TailRow {
+pub(crate) enum TailRow {
     Value(Box<Row>),
     Tombstone { key: Key, previous: RowId, author: SharedAuthor },
 }
@@ -151,7 +152,7 @@ impl TailRow {
 
 /// A row that borrows its bytes from the encoding.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RowRef<'a> {
+pub(crate) struct RowRef<'a> {
     pub previous: Option<RowId>,
     pub key: &'a [u8],
     pub create_revision: Revision,
@@ -246,7 +247,7 @@ fn split_author(encoded: &[u8]) -> io::Result<(Option<Author<&str>>, &[u8])> {
 }
 
 /// The row with this encoding, as a client sees it. Key and value are parts of `encoded`, not copies.
-pub(super) fn share_row(mut encoded: Bytes, id: RowId) -> io::Result<KeyValue> {
+pub(crate) fn share_row(mut encoded: Bytes, id: RowId) -> io::Result<KeyValue> {
     let RowRef { key, value, create_revision, version, lease, .. } = RowRef::decode(&encoded)?;
     let (key_len, value_len) = (key.len(), value.len());
 
@@ -258,6 +259,29 @@ pub(super) fn share_row(mut encoded: Bytes, id: RowId) -> io::Result<KeyValue> {
 
 fn corrupt() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, "a row of the database cannot be decoded")
+}
+
+/// A change from the history, and the row that the change replaced, for [`crate::Store::replaced`].
+#[derive(Clone, Debug)]
+pub struct HistoryRow {
+    pub change: Change,
+    pub(crate) replaced: Option<RowId>,
+    pub(crate) author: SharedAuthor,
+}
+
+impl HistoryRow {
+    pub(crate) fn bytes(&self) -> usize {
+        self.change.bytes()
+    }
+}
+
+/// A part of the history, in order. Only [`crate::HistoryReader::read_part`] splits a revision.
+#[derive(Clone, Debug, Default)]
+pub struct HistoryPage {
+    pub rows: Vec<HistoryRow>,
+    /// The page has all changes up to this revision. If more changes follow, this is the last
+    /// revision that it completes. Otherwise it is the store's revision at the time of the read.
+    pub upto: Revision,
 }
 
 #[cfg(test)]

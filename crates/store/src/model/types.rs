@@ -1,15 +1,13 @@
 //! Types at the store's interface: values, queries and their results.
 
+use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
+use prost::encoding::{decode_varint, encode_varint};
 
-use super::alarms::Alarms;
-use super::author::SharedAuthor;
-use super::row::RowId;
-use super::users::Users;
-use bellwether_base::error::Error;
-use bellwether_base::types::{LogId, Revision};
+use bellwether_base::error::{Error, invalid};
+use bellwether_base::types::Revision;
 
 /// One version of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +45,12 @@ impl ReadError {
     }
 }
 
+impl From<io::Error> for ReadError {
+    fn from(error: io::Error) -> Self {
+        ReadError::Failed(error.to_string())
+    }
+}
+
 /// A half-open range of keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum KeyRange {
@@ -58,6 +62,25 @@ pub enum KeyRange {
 }
 
 impl KeyRange {
+    /// The range of a request, by etcd's convention. An empty end means one key, and an end of one
+    /// zero byte means all keys from `key` on.
+    pub fn of_request(key: &Bytes, range_end: &Bytes) -> Self {
+        match &range_end[..] {
+            [] => KeyRange::One(key.clone()),
+            [0] => KeyRange::From(key.clone()),
+            _ => KeyRange::Between(key.clone(), range_end.clone()),
+        }
+    }
+
+    /// The reverse of [`KeyRange::of_request`].
+    pub fn into_request(self) -> (Bytes, Bytes) {
+        match self {
+            KeyRange::One(key) => (key, Bytes::new()),
+            KeyRange::Between(start, end) => (start, end),
+            KeyRange::From(start) => (start, Bytes::from_static(&[0])),
+        }
+    }
+
     /// The first key after all keys with this prefix, or `None` if no key can come after them.
     pub fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
         let keep = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
@@ -73,6 +96,21 @@ impl KeyRange {
             KeyRange::Between(start, end) => (Bound::Included(start), Bound::Excluded(end)),
             KeyRange::From(start) => (Bound::Included(start), Bound::Unbounded),
         }
+    }
+
+    /// The part of the range that begins with `key`, which lies in the range.
+    pub fn starting_at(&self, key: &[u8]) -> Self {
+        let start = Bytes::copy_from_slice(key);
+        match self {
+            KeyRange::One(_) => KeyRange::One(start),
+            KeyRange::Between(_, end) => KeyRange::Between(start, end.clone()),
+            KeyRange::From(_) => KeyRange::From(start),
+        }
+    }
+
+    /// The part of the range after `key`, which lies in the range.
+    pub fn after(&self, key: &[u8]) -> Self {
+        self.starting_at(&[key, b"\0"].concat())
     }
 
     /// False if the range ends at or before its start.
@@ -170,35 +208,12 @@ impl Change {
         }
     }
 
-    fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         match self {
             Change::Put(kv) => kv.key.len() + kv.value.len(),
             Change::Delete { key, .. } => key.len(),
         }
     }
-}
-
-/// A change from the history, and the row that the change replaced, for [`super::Store::replaced`].
-#[derive(Clone, Debug)]
-pub struct HistoryRow {
-    pub change: Change,
-    pub(super) replaced: Option<RowId>,
-    pub(super) author: SharedAuthor,
-}
-
-impl HistoryRow {
-    pub(super) fn bytes(&self) -> usize {
-        self.change.bytes()
-    }
-}
-
-/// A part of the history, in order. Only [`super::HistoryReader::read_part`] splits a revision.
-#[derive(Clone, Debug, Default)]
-pub struct HistoryPage {
-    pub rows: Vec<HistoryRow>,
-    /// The page has all changes up to this revision. If more changes follow, this is the last
-    /// revision that it completes. Otherwise it is the store's revision at the time of the read.
-    pub upto: Revision,
 }
 
 /// One version of a key, or its deletion.
@@ -245,25 +260,32 @@ pub struct Lease {
     pub deadline_ms: u64,
 }
 
-/// The last membership entry that was applied: the caller's bytes and their place in the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedMembership {
-    pub at: Option<LogId>,
-    pub bytes: Bytes,
+impl Lease {
+    /// The encoding in the database, in the snapshot and in the state hash.
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        encode_varint(self.ttl_s.cast_unsigned(), &mut encoded);
+        encode_varint(self.deadline_ms, &mut encoded);
+        encoded
+    }
+
+    pub(crate) fn decode(mut encoded: &[u8]) -> io::Result<Self> {
+        let mut number = || decode_varint(&mut encoded).map_err(|_| invalid("a lease cannot be decoded"));
+        let lease = Self { ttl_s: number()?.cast_signed(), deadline_ms: number()? };
+        if encoded.is_empty() { Ok(lease) } else { Err(invalid("a lease is longer than it should be")) }
+    }
 }
 
-/// The position of the state machine, and the parts of its state that are not keys or leases.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppliedState {
-    pub last: Option<LogId>,
-    pub membership: AppliedMembership,
-    pub alarms: Alarms,
-    pub users: Users,
-    /// True after the first compaction, even if that was at revision 0. Only the first compaction
-    /// can be at revision 0.
-    pub was_compacted: bool,
-    /// The newest format of all log entries so far.
-    pub format: u32,
+/// The time of a revision and of those after it, up to the next sample.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TimeSample {
+    pub revision: Revision,
+    /// The leader's wall clock, in milliseconds since 1970. It can go back.
+    pub time_ms: u64,
+    /// The lease clock, which never goes back.
+    pub clock_ms: u64,
+    /// The approximate number of bytes written before this revision.
+    pub written_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

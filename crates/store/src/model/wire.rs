@@ -1,8 +1,9 @@
-//! Encodes the store's replies for another node and for the database, and decodes them.
+//! Encodes the store's replies and range queries as protobuf messages, and decodes them.
 
-use crate::{AlarmSet, Deleted, Granted, Incremented, KeyValue, PutDone, RangeResult, Reply};
+use super::reply::{AlarmSet, Deleted, Granted, Incremented, PutDone, Reply};
+use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, RevisionBounds, Sort, SortBy};
 use bellwether_base::error::Refusal;
-use bellwether_base::proto::log::{AlarmKind, Unauthorized};
+use bellwether_base::proto::log::{self, AlarmKind, Unauthorized};
 use bellwether_base::proto::peer::refusal::Why;
 use bellwether_base::proto::peer::reply::Result as Kind;
 use bellwether_base::proto::peer::{self as pb, Done};
@@ -160,6 +161,72 @@ impl From<KeyValue> for mvccpb::KeyValue {
             value: kv.value,
             lease: kv.lease,
         }
+    }
+}
+
+impl From<&log::Range> for RangeQuery {
+    fn from(range: &log::Range) -> Self {
+        Self {
+            range: KeyRange::of_request(&range.key, &range.range_end),
+            at: range.revision,
+            limit: usize::try_from(range.limit).unwrap_or(usize::MAX),
+            bounds: RevisionBounds {
+                min_mod: range.min_mod_revision,
+                max_mod: range.max_mod_revision,
+                min_create: range.min_create_revision,
+                max_create: range.max_create_revision,
+            },
+            sort: range.sort.as_ref().map(Sort::from),
+            keys_only: range.keys_only,
+            count_only: range.count_only,
+        }
+    }
+}
+
+impl From<&log::Sort> for Sort {
+    fn from(sort: &log::Sort) -> Self {
+        let by = match sort.by() {
+            log::sort::By::Key => SortBy::Key,
+            log::sort::By::Version => SortBy::Version,
+            log::sort::By::CreateRevision => SortBy::CreateRevision,
+            log::sort::By::ModRevision => SortBy::ModRevision,
+            log::sort::By::Value => SortBy::Value,
+        };
+        Self { by, descending: sort.descending, after_limit: sort.after_limit }
+    }
+}
+
+impl From<RangeQuery> for log::Range {
+    fn from(query: RangeQuery) -> Self {
+        let RangeQuery { range, at, limit, bounds, sort, keys_only, count_only } = query;
+        let (key, range_end) = range.into_request();
+        Self {
+            key,
+            range_end,
+            limit: limit as u64,
+            revision: at,
+            sort: sort.map(log::Sort::from),
+            min_mod_revision: bounds.min_mod,
+            max_mod_revision: bounds.max_mod,
+            min_create_revision: bounds.min_create,
+            max_create_revision: bounds.max_create,
+            keys_only,
+            count_only,
+        }
+    }
+}
+
+impl From<Sort> for log::Sort {
+    fn from(Sort { by, descending, after_limit }: Sort) -> Self {
+        use log::sort::By;
+        let by = match by {
+            SortBy::Key => By::Key,
+            SortBy::Version => By::Version,
+            SortBy::CreateRevision => By::CreateRevision,
+            SortBy::ModRevision => By::ModRevision,
+            SortBy::Value => By::Value,
+        };
+        Self { by: by.into(), descending, after_limit }
     }
 }
 

@@ -1,80 +1,30 @@
-//! Reads of a single key, of its history, and of the history of all keys. A read takes the lock once, to find its
-//! rows and to get the view that holds them. The database is read without the lock. The module `range` reads
-//! ranges.
+//! Reads the changes of all keys, oldest first, and the values that they replaced.
 
 use std::io;
 use std::sync::Arc;
 
-use super::compression::StoredRow;
-use super::database::{View, redb_error};
-use super::row::RowId;
 use super::scan::RowLocation;
-use super::state::{SharedStore, StoreState};
-use super::types::{HistoryPage, HistoryRow, KeyHistory, KeyValue, KeyVersion, PageLimit, ReadError};
+use crate::Store;
+use crate::database::{StoredRow, View, redb_error};
+use crate::model::{HistoryPage, HistoryRow, KeyValue, PageLimit, ReadError, RowId};
+use crate::state::{SharedStore, StoreState};
 use bellwether_base::types::Revision;
 
+impl Store {
+    /// One page of the changes after revision `after`, oldest first. The oldest changes available
+    /// are those at the compacted revision.
+    pub fn history(&self, after: Revision, limit: PageLimit) -> Result<HistoryPage, ReadError> {
+        self.inner.shared.history(after, limit, |state| state.compacted)
+    }
+
+    /// The value of each key before the revision of its change. `None` if the key did not exist, or
+    /// if the old value is compacted.
+    pub fn replaced(&self, rows: &[&HistoryRow]) -> Result<Vec<Option<KeyValue>>, ReadError> {
+        Ok(self.inner.shared.replaced(rows, |state| state.compacted)?)
+    }
+}
+
 impl SharedStore {
-    pub(crate) fn get(&self, key: &[u8], at: Option<Revision>) -> Result<Option<KeyValue>, ReadError> {
-        let (found, view) = {
-            let state = self.state.read();
-            let at = state.readable(at)?;
-            let Some(id) = state.index.find(key, Some(at)) else { return Ok(None) };
-            match RowLocation::at(&state, id) {
-                RowLocation::InTail(kv) => return Ok(Some(kv)),
-                found => (found, state.view.clone()),
-            }
-        };
-        Ok(Some(found.read(&view, false)?))
-    }
-
-    /// Reads the versions of one key before revision `before`, newest first: as many as fit `limit`, but
-    /// at least one.
-    pub(crate) fn key_history(
-        &self,
-        key: &[u8],
-        before: Option<Revision>,
-        limit: PageLimit,
-    ) -> Result<KeyHistory, ReadError> {
-        let (mut page, found, view) = {
-            let state = self.state.read();
-            let page =
-                KeyHistory { revision: state.visible, oldest: state.compacted, ..KeyHistory::default() };
-            // The index may already have versions that readers must not see yet.
-            let before = before.unwrap_or(Revision::MAX).min(state.visible.saturating_add(1));
-            let versions =
-                state.index.history(key).into_iter().flat_map(|history| history.newest_before(before));
-            let mut found: Vec<(KeyVersion, Option<RowLocation>)> = Vec::new();
-            for version in versions {
-                let (id, is_live) = (version.id(), version.is_live());
-                let revision = id.revision;
-                if found.last().is_some_and(|(newer, _)| newer.revision == revision) {
-                    continue;
-                }
-                let is_forgotten = revision < state.compacted && !is_live;
-                if is_forgotten || found.len() > limit.rows {
-                    break;
-                }
-                let row = KeyVersion { revision, time_ms: state.times.of(revision), kv: None };
-                found.push((row, is_live.then(|| RowLocation::at(&state, id))));
-                if revision <= state.compacted {
-                    break;
-                }
-            }
-            (page, found, state.view.clone())
-        };
-        let mut bytes = 0;
-        for (version, row) in found {
-            if page.versions.len() == limit.rows || bytes > limit.bytes {
-                page.more = true;
-                break;
-            }
-            let kv = row.map(|row| row.read(&view, false)).transpose()?;
-            bytes += kv.as_ref().map_or(0, |kv| kv.value.len());
-            page.versions.push(KeyVersion { kv, ..version });
-        }
-        Ok(page)
-    }
-
     /// Reads one page of the history. `oldest` returns the revision since which the reader can have
     /// all changes.
     pub(crate) fn history(

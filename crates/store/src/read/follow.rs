@@ -6,10 +6,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::pins::Pin;
-use super::row::RowId;
-use super::state::{SharedStore, StoreState};
-use super::types::{HistoryPage, HistoryRow, KeyValue, PageLimit, ReadError};
+use crate::Store;
+use crate::model::{HistoryPage, HistoryRow, KeyValue, PageLimit, ReadError, RowId};
+use crate::state::{Pin, SharedStore, StoreState};
 use bellwether_base::types::Revision;
 
 /// A position in the history, from which a client continues to read. While a reader stays at one
@@ -74,7 +73,7 @@ impl HistoryReader {
         }
     }
 
-    /// Like [`super::Store::replaced`], for changes that this reader returned.
+    /// Like [`Store::replaced`], for changes that this reader returned.
     pub fn replaced(&self, rows: &[&HistoryRow]) -> Result<Vec<Option<KeyValue>>, ReadError> {
         Ok(self.shared.replaced(rows, |state| self.oldest(state))?)
     }
@@ -86,19 +85,21 @@ impl HistoryReader {
     }
 }
 
-impl SharedStore {
+impl Store {
     /// Follows the changes from now on.
-    pub(crate) fn follow(self: &Arc<Self>) -> HistoryReader {
-        let state = self.state.read();
-        HistoryReader::new(self, state.visible, self.installs.load(Ordering::Acquire))
+    pub fn follow(&self) -> HistoryReader {
+        let shared = &self.inner.shared;
+        let state = shared.state.read();
+        HistoryReader::new(shared, state.visible, shared.installs.load(Ordering::Acquire))
     }
 
-    /// Follows the changes after this revision. Fails if some of them may be compacted.
-    pub(crate) fn follow_after(self: &Arc<Self>, after: Revision) -> Result<HistoryReader, ReadError> {
-        let state = self.state.read();
+    /// Follows the changes after this revision. Refused if the oldest of them may be compacted.
+    pub fn follow_after(&self, after: Revision) -> Result<HistoryReader, ReadError> {
+        let shared = &self.inner.shared;
+        let state = shared.state.read();
         if after < state.compacted {
             return Err(ReadError::Compacted { oldest: state.compacted });
         }
-        Ok(HistoryReader::new(self, after, self.installs.load(Ordering::Acquire)))
+        Ok(HistoryReader::new(shared, after, shared.installs.load(Ordering::Acquire)))
     }
 }

@@ -13,11 +13,11 @@ use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 
-use super::database::View;
-use super::pins::Pin;
 use super::scan::Scan;
-use super::state::{SharedStore, StoreState};
-use super::types::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError};
+use crate::Store;
+use crate::database::View;
+use crate::model::{KeyRange, KeyValue, RangeQuery, RangeResult, ReadError};
+use crate::state::{Pin, SharedStore, StoreState};
 use bellwether_base::types::Revision;
 
 /// Decides when a long read may take its next step.
@@ -50,13 +50,23 @@ pub struct RangeRead {
     _guard: Option<Box<dyn Send + Sync>>,
 }
 
-impl SharedStore {
-    pub(crate) fn begin_range(self: &Arc<Self>, query: RangeQuery) -> Result<RangeRead, ReadError> {
-        let state = self.state.read();
-        let at = state.readable(query.at)?;
-        Ok(self.begin_range_at(&state, query, at))
+impl Store {
+    /// Reads all rows of a range at once, for short ranges. Use [`Store::begin_range`] for ranges
+    /// that may be long.
+    pub fn range(&self, query: &RangeQuery) -> Result<RangeResult, ReadError> {
+        self.begin_range(query.clone())?.collect_at_once()
     }
 
+    /// Begins to read a range at one revision. The caller reads the rows in steps.
+    pub fn begin_range(&self, query: RangeQuery) -> Result<RangeRead, ReadError> {
+        let shared = &self.inner.shared;
+        let state = shared.state.read();
+        let at = state.readable(query.at)?;
+        Ok(shared.begin_range_at(&state, query, at))
+    }
+}
+
+impl SharedStore {
     /// Begins a query at revision `at`, which must be readable.
     pub(crate) fn begin_range_at(
         self: &Arc<Self>,
@@ -180,11 +190,5 @@ impl RangeRead {
     pub(crate) fn collect_at_once(self) -> Result<RangeResult, ReadError> {
         let waited = || Err(ReadError::Failed("an unpaced read did not complete immediately".to_owned()));
         self.collect(&Unpaced).now_or_never().unwrap_or_else(waited)
-    }
-}
-
-impl From<io::Error> for ReadError {
-    fn from(error: io::Error) -> Self {
-        ReadError::Failed(error.to_string())
     }
 }

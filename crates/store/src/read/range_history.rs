@@ -15,16 +15,13 @@ use std::sync::atomic::Ordering;
 
 use parking_lot::RwLockReadGuard;
 
-use super::Store;
-use super::compression::StoredRow;
-use super::database::redb_error;
-use super::index::{History, Older};
-use super::pins::Pin;
 use super::range::Pace;
-use super::row::RowId;
 use super::scan::RowLocation;
-use super::state::{SharedStore, StoreState};
-use super::types::{KeyRange, KeyValue, ReadError};
+use crate::Store;
+use crate::database::{StoredRow, redb_error};
+use crate::index::{History, Older};
+use crate::model::{KeyRange, KeyValue, ReadError, RowId};
+use crate::state::{Pin, SharedStore, StoreState};
 use bellwether_base::history::{ChangeId, is_leased};
 use bellwether_base::types::Revision;
 
@@ -71,7 +68,7 @@ impl FoundChange {
     }
 }
 
-/// A read in progress. It returns the versions that [`super::Store::key_history`] has for the keys of its range.
+/// A read in progress. It returns the versions that [`crate::Store::key_history`] has for the keys of its range.
 pub struct RangeHistory {
     shared: Arc<SharedStore>,
     range: KeyRange,
@@ -159,7 +156,7 @@ impl RangeHistory {
         }
     }
 
-    /// See [`super::RangeRead::holding`].
+    /// See [`crate::RangeRead::holding`].
     #[must_use]
     pub fn holding(self, guard: Box<dyn Send + Sync>) -> Self {
         Self { _guard: Some(guard), ..self }

@@ -17,12 +17,11 @@ use std::io;
 
 use bytes::Bytes;
 
-use super::database::View;
-use super::index::{History, Latest};
-use super::row::RowId;
 use super::sort::{Sorted, Sorter};
-use super::state::StoreState;
-use super::types::{KeyRange, KeyValue, RangeQuery, RevisionBounds, SortBy};
+use crate::database::View;
+use crate::index::{History, Latest};
+use crate::model::{KeyRange, KeyValue, RangeQuery, RevisionBounds, RowId, SortBy};
+use crate::state::StoreState;
 use bellwether_base::types::Revision;
 
 /// The number of keys that are searched under one lock of the state: about 40 µs.
@@ -111,7 +110,7 @@ enum Stage {
     Sorted(Sorted),
 }
 
-pub(super) struct Scan {
+pub(crate) struct Scan {
     query: RangeQuery,
     at: Revision,
     /// The part of the range that was not searched yet, or `None` if all of it was.
@@ -349,23 +348,6 @@ impl Scan {
         let plain = self.query.bounds == RevisionBounds::default();
         let limit = if self.query.limit == 0 { usize::MAX } else { self.query.limit };
         !self.query.count_only && (self.cut || plain && self.count() > limit)
-    }
-}
-
-impl KeyRange {
-    /// The part of the range that begins with `key`, which lies in the range.
-    pub fn starting_at(&self, key: &[u8]) -> Self {
-        let start = Bytes::copy_from_slice(key);
-        match self {
-            KeyRange::One(_) => KeyRange::One(start),
-            KeyRange::Between(_, end) => KeyRange::Between(start, end.clone()),
-            KeyRange::From(_) => KeyRange::From(start),
-        }
-    }
-
-    /// The part of the range after `key`, which lies in the range.
-    pub fn after(&self, key: &[u8]) -> Self {
-        self.starting_at(&[key, b"\0"].concat())
     }
 }
 

@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 use bytes::Bytes;
 
 use super::scan::RowLocation;
-use super::types::{KeyValue, Sort, SortBy};
+use crate::model::{KeyValue, Sort, SortBy};
 
 /// A row that is being sorted.
 struct Ranked {

@@ -15,15 +15,12 @@
 //! Each row says which lease its key has. On open, the keys of a lease are found from the rows.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::io;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use prost::encoding::{decode_varint, encode_varint};
 
-use super::database::invalid;
 use super::queues::Queues;
-use super::types::Lease;
+use crate::model::Lease;
 use bellwether_base::types::Revision;
 
 const MS_PER_SECOND: u64 = 1000;
@@ -49,7 +46,7 @@ pub fn is_implicit_lease(key: &[u8], lease: i64) -> bool {
 }
 
 #[derive(Default)]
-pub(super) struct Leases {
+pub(crate) struct Leases {
     /// The lease clock, in milliseconds.
     clock_ms: u64,
     by_id: BTreeMap<i64, (Lease, BTreeSet<Bytes>)>,
@@ -233,22 +230,6 @@ impl Leases {
     /// The changes that the current log entry made to the leases.
     pub(crate) fn take_changes(&mut self) -> Vec<LeaseChange> {
         std::mem::take(&mut self.changes)
-    }
-}
-
-impl Lease {
-    /// The encoding in the database, in the snapshot and in the state hash.
-    pub(super) fn encode(self) -> Vec<u8> {
-        let mut encoded = Vec::new();
-        encode_varint(self.ttl_s.cast_unsigned(), &mut encoded);
-        encode_varint(self.deadline_ms, &mut encoded);
-        encoded
-    }
-
-    pub(super) fn decode(mut encoded: &[u8]) -> io::Result<Self> {
-        let mut number = || decode_varint(&mut encoded).map_err(|_| invalid("a lease cannot be decoded"));
-        let lease = Self { ttl_s: number()?.cast_signed(), deadline_ms: number()? };
-        if encoded.is_empty() { Ok(lease) } else { Err(invalid("a lease is longer than it should be")) }
     }
 }
 

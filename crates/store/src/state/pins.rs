@@ -12,11 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use super::state::SharedStore;
+use super::shared::SharedStore;
 use bellwether_base::types::Revision;
 
 #[derive(Default)]
-pub(super) struct Pins {
+pub(crate) struct Pins {
     /// The number of readers at each revision.
     readers: Mutex<BTreeMap<Revision, usize>>,
     /// True while a sweep waits for a reader.
@@ -24,7 +24,7 @@ pub(super) struct Pins {
 }
 
 /// A reader's pin on a revision. The pin ends when this value is dropped.
-pub(super) struct Pin {
+pub(crate) struct Pin {
     shared: Arc<SharedStore>,
     at: Revision,
 }

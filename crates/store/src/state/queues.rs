@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::types::{KeyRange, RangeQuery, RevisionBounds, SortBy};
+use crate::model::{KeyRange, RangeQuery, RevisionBounds, SortBy};
 use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::{CommandBatch, Put, Txn, txn_op};
 use bellwether_base::types::Revision;
@@ -36,7 +36,7 @@ pub fn queue_of(key: &[u8], lease: i64) -> Option<&[u8]> {
 type Waiters = BTreeSet<(Revision, Bytes)>;
 
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Queues {
+pub(crate) struct Queues {
     /// No queue is empty.
     by_prefix: BTreeMap<Bytes, Waiters>,
     created: BTreeMap<Bytes, Revision>,
@@ -104,7 +104,7 @@ fn first<'a>(mut waiters: impl Iterator<Item = &'a (Revision, Bytes)>, count: us
 
 /// The keys that a batch may write. They determine whether a queue's fast path still applies in the middle of that
 /// batch.
-pub(super) struct BatchWrites<'a> {
+pub(crate) struct BatchWrites<'a> {
     batch: &'a CommandBatch,
     /// The prefix of each waiter with `false`, and each other key with `true`. Most batches never need them.
     names: OnceCell<BTreeSet<(&'a [u8], bool)>>,

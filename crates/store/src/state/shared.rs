@@ -1,7 +1,4 @@
-//! The state that readers, apply and the worker share.
-//!
-//! Index, tail and view change together, under one lock. So a reader that takes the lock once gets
-//! one consistent state: every row that the index names is in the tail or in that view.
+//! The state under the lock ([`StoreState`]), and what is shared beside it ([`SharedStore`]).
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -9,26 +6,24 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::RwLock;
 
-use super::backend::CorruptionFlag;
-use super::database::View;
-use super::hash::Marks;
-use super::idempotency::ResponseCache;
-use super::index::KeyIndex;
 use super::leases::Leases;
-use super::meta::Meta;
-use super::pages::ReadAhead;
+use super::marks::Marks;
 use super::pins::Pins;
-use super::row::RowId;
+use super::responses::ResponseCache;
 use super::schedule::Schedule;
 use super::tail::{Tail, TailEntry};
 use super::times::Times;
-use super::types::{AppliedState, KeyValue, ReadError};
-use bellwether_base::env::Disk;
-use bellwether_base::env::fenced_disk;
+use crate::database::{CorruptionFlag, Meta, ReadAhead, View};
+use crate::index::KeyIndex;
+use crate::model::{AppliedState, KeyValue, ReadError, RowId};
+use bellwether_base::env::{Disk, fenced_disk};
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::{LogId, LogIndex, Revision};
 
-pub(super) struct StoreState {
+/// A tail of this size, in bytes, is worth a flush. Startup replays it within milliseconds.
+const FLUSH_SOON_BYTES: u64 = 256 * 1024;
+
+pub(crate) struct StoreState {
     pub index: KeyIndex,
     pub leases: Leases,
     /// The responses to commands with idempotency keys.
@@ -77,6 +72,16 @@ impl StoreState {
         }
     }
 
+    /// Whether the tail is long, or has an entry that takes effect with its flush: a comparison, a compaction, or a new
+    /// format, on which older versions must not start.
+    pub(crate) fn needs_flush_soon(&self) -> bool {
+        let meta = &self.view.meta;
+        self.tail.bytes() >= FLUSH_SOON_BYTES
+            || self.tail.has_mark()
+            || self.compacted > meta.compacted
+            || self.applied.format > meta.newest_entry_format
+    }
+
     /// Reads a row that the index names.
     pub(crate) fn key_value(&self, id: RowId) -> io::Result<KeyValue> {
         read_row(&self.tail, &self.view, id)
@@ -112,14 +117,14 @@ impl StoreState {
 }
 
 /// Reads a row that is either in the tail or in the database.
-pub(super) fn read_row(tail: &Tail, view: &View, id: RowId) -> io::Result<KeyValue> {
+pub(crate) fn read_row(tail: &Tail, view: &View, id: RowId) -> io::Result<KeyValue> {
     match tail.get(id) {
         Some(row) => Ok(row.to_key_value(id)),
         None => view.key_value(id),
     }
 }
 
-pub(super) struct SharedStore {
+pub(crate) struct SharedStore {
     pub state: RwLock<StoreState>,
     pub disk: Arc<dyn Disk>,
     pub metrics: Arc<Metrics>,

@@ -10,11 +10,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::idempotency::ResponseChanges;
 use super::leases::LeaseChange;
-use super::row::{RowId, RowRef, TailRow};
+use super::responses::ResponseChanges;
 use super::times::TimeSampleChange;
-use super::types::AppliedState;
+use crate::model::{AppliedState, RowId, RowRef, TailRow};
 use bellwether_base::types::{LogIndex, MemberId, Revision};
 
 /// The approximate memory that a row needs besides its key and value, in bytes.
@@ -30,7 +29,7 @@ pub fn written_bytes(key: &[u8], value: &[u8]) -> u64 {
 /// An applied log entry: its rows, in order of their ids, its other changes, and the state after the
 /// entry.
 #[derive(Default)]
-pub(super) struct TailEntry {
+pub(crate) struct TailEntry {
     pub applied: AppliedState,
     pub revision: Revision,
     pub compacted: Revision,
@@ -47,7 +46,7 @@ pub(super) struct TailEntry {
 }
 
 #[derive(Default)]
-pub(super) struct Tail {
+pub(crate) struct Tail {
     entries: VecDeque<Arc<TailEntry>>,
     /// The rows of the entry that is being applied. Later commands of the same entry can read these
     /// rows, but they must not be flushed yet.

@@ -8,7 +8,8 @@
 //! So each sample has a span of possible times. For example, three writes are a minute apart, and have the times 10:00,
 //! 9:01 and 10:02. The second was made at 9:01 or at 10:01. At 10:00:30, it may or may not have been made.
 
-use super::times::{TimeSample, Times};
+use super::times::Times;
+use crate::model::TimeSample;
 use bellwether_base::types::Revision;
 
 /// Correctly synchronized clocks differ by up to this much. That makes a time inexact, but not ambiguous.

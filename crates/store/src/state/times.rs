@@ -13,9 +13,11 @@
 //!
 //! So the times of a whole year take at most 6 MB, and no compaction has to remove them.
 
-use super::database::invalid;
-use bellwether_base::types::Revision;
 use std::io;
+
+use crate::model::TimeSample;
+use bellwether_base::error::invalid;
+use bellwether_base::types::Revision;
 
 /// The minimum interval between two samples.
 const STEP_MS: u64 = 1000;
@@ -23,18 +25,6 @@ const STEP_MS: u64 = 1000;
 const PRECISION: u64 = 5_000;
 /// Fewer samples than this are never thinned out.
 const MIN_SAMPLES_TO_THIN: usize = if cfg!(test) { 64 } else { 4096 };
-
-/// The time of a revision and of those after it, up to the next sample.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct TimeSample {
-    pub revision: Revision,
-    /// The leader's wall clock, in milliseconds since 1970. It can go back.
-    pub time_ms: u64,
-    /// The lease clock, which never goes back.
-    pub clock_ms: u64,
-    /// The approximate number of bytes written before this revision.
-    pub written_bytes: u64,
-}
 
 /// A sample that was added or left out (`None`).
 pub(super) type TimeSampleChange = (Revision, Option<TimeSample>);
@@ -51,7 +41,7 @@ pub struct Times {
 }
 
 impl Times {
-    pub(super) fn load(samples: Vec<TimeSample>) -> Self {
+    pub(crate) fn load(samples: Vec<TimeSample>) -> Self {
         let written_bytes = samples.last().map_or(0, |last| last.written_bytes);
         let thin_at = MIN_SAMPLES_TO_THIN.max(2 * samples.len());
         Self { samples, thin_at, written_bytes, changes: Vec::new() }
@@ -105,7 +95,7 @@ impl Times {
     }
 
     /// The samples of the revisions from `oldest` to `newest`.
-    pub(super) fn between(&self, oldest: Revision, newest: Revision) -> &[TimeSample] {
+    pub(crate) fn between(&self, oldest: Revision, newest: Revision) -> &[TimeSample] {
         let upto = |revision| self.samples.partition_point(|sample| sample.revision <= revision);
         &self.samples[upto(oldest).saturating_sub(1)..upto(newest)]
     }
@@ -143,7 +133,7 @@ impl Times {
 }
 
 /// Encodes samples for the header of a snapshot: each field as the difference to the sample before.
-pub(super) fn pack(samples: &[TimeSample]) -> Vec<i64> {
+pub(crate) fn pack(samples: &[TimeSample]) -> Vec<i64> {
     let (mut packed, mut before) = (Vec::with_capacity(4 * samples.len()), TimeSample::default());
     for sample in samples {
         let difference = |now: u64, before: u64| now.wrapping_sub(before).cast_signed();
@@ -158,7 +148,7 @@ pub(super) fn pack(samples: &[TimeSample]) -> Vec<i64> {
     packed
 }
 
-pub(super) fn unpack(packed: &[i64]) -> io::Result<Vec<TimeSample>> {
+pub(crate) fn unpack(packed: &[i64]) -> io::Result<Vec<TimeSample>> {
     let (samples, rest) = packed.as_chunks::<4>();
     let mut before = TimeSample::default();
     let samples: Vec<TimeSample> = samples

@@ -8,7 +8,7 @@ use pb::change_users::Change;
 use pb::permission::Kind;
 
 use super::*;
-use crate::users::tests as users;
+use crate::model::users::tests as users;
 
 /// Alice may read `r`, write `w`, and do both from `x` to `z`. Lease 1 has the key `w`, and lease 2 also `y` and `z`.
 fn with_alice() -> Fixture {

@@ -5,7 +5,7 @@ use pb::change_users::Change as UserChange;
 use pb::permission::Kind;
 
 use super::*;
-use crate::users::tests as users;
+use crate::model::users::tests as users;
 
 fn by(name: &str, command: Command) -> Command {
     Command {

@@ -6,8 +6,9 @@ use bellwether_base::env::File;
 use rand::RngExt;
 
 use super::*;
-use crate::check;
-use crate::database::{STATE_FILE, builder, read_meta};
+use crate::database::tables::{builder, read_meta};
+use crate::database::{STATE_FILE, check, pages};
+use crate::model::RowId;
 
 const PAGE_BYTES: usize = 4096;
 const HEADER_BYTES: usize = 320;
@@ -177,7 +178,7 @@ async fn more_memory_reads_the_rows_in_their_order_with_fewer_requests() {
         let mut rows = pages::InOrder::new(table_of_rows(&file, &bytes, &|_| true), memory);
         let mut ids = Vec::new();
         while let Some((key, _)) = rows.next().expect("intact") {
-            ids.push(row::RowId::from_stored_key(key));
+            ids.push(RowId::from_stored_key(key));
         }
         (ids, file.reads.load(Ordering::Relaxed))
     };
@@ -192,7 +193,7 @@ async fn the_rows_of_an_aged_database_are_scanned_in_large_pieces() {
     let bytes = aged(4000).await;
     let scan = |after: Revision| {
         let (file, mut revisions) = (Observed::new(&bytes, None), Vec::new());
-        let revision_of = |key: &[u8]| row::RowId::from_stored_key(key).revision;
+        let revision_of = |key: &[u8]| RowId::from_stored_key(key).revision;
         let is_wanted = |key: &[u8]| revision_of(key) > after;
         let table = table_of_rows(&file, &bytes, &is_wanted);
         let scanned = table.scan(&mut |leaf| {
@@ -245,7 +246,7 @@ async fn a_boot_sorts_the_scattered_versions_of_each_key() {
 #[tokio::test]
 async fn a_bad_sector_matters_only_in_a_page_that_is_in_use() {
     let bytes = aged(160).await;
-    let free = crate::free_pages::find(&*file_with(&bytes)).expect("an allocator");
+    let free = crate::database::free_pages::find(&*file_with(&bytes)).expect("an allocator");
     let (mut spared, mut refusals) = (0, 0);
     for page in 1..(bytes.len() / PAGE_BYTES) as u64 {
         let offset = page * PAGE_BYTES as u64;

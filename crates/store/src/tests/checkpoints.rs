@@ -2,10 +2,10 @@
 //! start that reads every row, no matter how the database has changed since. A checkpoint that does
 //! not fit must not be used.
 
-use super::checkpoint::{CHECKPOINT_FILE, CheckpointWriter};
 use super::compaction::sweep_to_the_end;
 use super::*;
-use crate::load::{LoadedKeys, LoadedRow};
+use crate::boot::checkpoint::{self, CHECKPOINT_FILE, CheckpointWriter};
+use crate::boot::load::{LoadedKeys, LoadedRow};
 
 /// Checks that a store without unflushed changes has the same index as its database, row by row. Returns
 /// the number of rows that the boot had to read.
@@ -78,7 +78,7 @@ async fn rows_in_reverse_order_make_the_same_index() {
     let fixture = with_checkpoint().await;
     let state = fixture.store.inner.shared.state.read();
     let mut rows = Vec::new();
-    let scanned = crate::rows::scan_after(&state.view, 0, &mut |run| {
+    let scanned = crate::database::all_rows::scan_after(&state.view, 0, &mut |run| {
         rows.extend(run.map(|(id, encoded)| LoadedRow::decode(id, encoded).expect("a row")));
         Ok(())
     });
@@ -213,8 +213,9 @@ async fn a_corrupt_checkpoint_is_ignored() {
 async fn a_checkpoint_that_repeats_its_keys_is_refused() {
     let fixture = with_checkpoint().await;
     let whole = fixture.disk.contents(CHECKPOINT_FILE).expect("a checkpoint");
-    let edited =
-        snapshots::edit_frames(frame::CHECKPOINT, &whole, |frames| frames.insert(1, frames[1].clone()));
+    let edited = snapshots::edit_frames(crate::model::frame::CHECKPOINT, &whole, |frames| {
+        frames.insert(1, frames[1].clone())
+    });
     write_checkpoint(&fixture, &edited);
 
     let error = checkpoint::read(&fixture.disk.boot()).map(drop).expect_err("refused");

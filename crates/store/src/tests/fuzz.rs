@@ -1,9 +1,9 @@
 //! Snapshots and checkpoints of arbitrary bytes. Reading them must never panic, and a snapshot must
 //! only be accepted as it was sent.
 
-use super::checkpoint::CHECKPOINT_FILE;
 use super::snapshots::{dump, offer};
 use super::*;
+use crate::boot::checkpoint::{self, CHECKPOINT_FILE};
 use bellwether_fuzz::{explore, mutate};
 
 /// The magic word before the first frame, and the header of a frame: kind, two lengths, checksum.

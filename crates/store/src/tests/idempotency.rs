@@ -1,7 +1,7 @@
 //! Tests of idempotency keys: a repeated command takes effect once, whatever happens in between.
 
 use super::*;
-use crate::idempotency::{MAX_RESPONSES, RESPONSE_TTL_MS};
+use crate::state::responses::{MAX_RESPONSES, RESPONSE_TTL_MS};
 use bellwether_base::proto::log::{AlarmKind, SetAlarm};
 
 fn replayed(first: &Reply) -> Reply {

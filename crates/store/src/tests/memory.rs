@@ -1,9 +1,9 @@
 //! A store needs memory for what it holds, not for all that it ever held.
 
-use super::checkpoint::{CHECKPOINT_FILE, NEW_CHECKPOINT_FILE};
 use super::checkpoints::same_as_all_rows;
 use super::compaction::{compact_everything, rows_in_database};
 use super::*;
+use crate::boot::checkpoint::{CHECKPOINT_FILE, NEW_CHECKPOINT_FILE};
 
 fn job(number: u64) -> String {
     format!("jobs/{number:059}")
@@ -178,7 +178,7 @@ async fn the_memory_after_a_revert_and_a_compaction_is_known_beforehand() {
     add_jobs(&mut fixture, 0..50);
     add_jobs(&mut fixture, 2_000..2_010);
 
-    let (store, pace) = (fixture.store.clone(), &crate::range::Unpaced);
+    let (store, pace) = (fixture.store.clone(), &crate::read::range::Unpaced);
     let total = |memory: IndexMemory| memory.live_bytes + memory.history_bytes;
     let mut planned = store.index_memory();
     let grown = total(planned) + store.index_growth_by_revert(KeyRange::default(), target, pace).await;

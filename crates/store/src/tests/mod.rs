@@ -26,14 +26,16 @@ mod snapshots;
 mod space;
 mod transactions;
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use tokio::time::Instant;
 
 use super::*;
+use crate::upkeep::worker::FLUSH_EARLY_BYTES;
 use bellwether_base::env::fake_disk::FakeDisk;
 use bellwether_base::error::Refusal;
 use bellwether_base::history::ChangeId;
@@ -42,9 +44,10 @@ use bellwether_base::proto::log::command::Op;
 use bellwether_base::proto::log::compare::With;
 use bellwether_base::proto::log::precondition::Is;
 use bellwether_base::proto::log::{
-    self as pb, Command, Compact, Compare, Delete, Idempotency, Increment, LeaseExpire, LeaseGrant,
-    LeaseRenew, LeaseRevoke, LeaseTick, Precondition, Put, StateCheck, TxnOp, txn_op,
+    self as pb, Command, CommandBatch, Compact, Compare, Delete, Idempotency, Increment, LeaseExpire,
+    LeaseGrant, LeaseRenew, LeaseRevoke, LeaseTick, Precondition, Put, StateCheck, Txn, TxnOp, txn_op,
 };
+use bellwether_base::types::{LogId, LogIndex, Revision};
 
 /// A store on a disk in memory, with a stand-in for the log. The stand-in knows the next index, and
 /// can tell the store that everything is durable.

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::idempotency::{MAX_RESPONSE_BYTES, MAX_RESPONSES, RESPONSE_TTL_MS};
-use crate::types::Change;
+use crate::apply::idempotency::MAX_RESPONSE_BYTES;
+use crate::model::Change;
+use crate::state::responses::{MAX_RESPONSES, RESPONSE_TTL_MS};
 use bellwether_base::proto::peer;
 use prost::Message;
 
@@ -417,7 +418,7 @@ fn check_tombstone_bytes(store: &Store) {
     let mut bytes = 0;
     for (key, history) in state.index.after(None) {
         let tombstones = history.newest_before(Revision::MAX).filter(|version| !version.is_live());
-        bytes += tombstones.count() as u64 * crate::tombstones::cost(key);
+        bytes += tombstones.count() as u64 * crate::database::tombstones::cost(key);
     }
     assert_eq!(state.index.tombstone_bytes(), bytes);
 }

@@ -146,7 +146,7 @@ struct World {
     twin: Fixture,
     model: Model,
     log: Vec<Event>,
-    marks: mpsc::Receiver<MarkedState>,
+    marks: tokio::sync::mpsc::Receiver<MarkedState>,
     /// The state hash of the second store right after each mark.
     marked: BTreeMap<LogId, StateHash>,
 }

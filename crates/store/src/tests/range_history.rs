@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicUsize;
 use futures::FutureExt;
 
 use super::*;
-use crate::range::Unpaced;
+use crate::read::range::Unpaced;
 
 /// A revision, a key, and its new and old versions.
 type Listed = (Reverse<Revision>, Bytes, Option<KeyValue>, Option<KeyValue>);

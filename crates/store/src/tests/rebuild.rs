@@ -84,7 +84,7 @@ async fn a_rebuild_gives_way_if_the_disk_fills_up() {
     let (before, hash) = (fixture.store.stats().disk_bytes, fixture.store.state_hash().expect("hashes"));
     fixture.disk.set_capacity(Some(u64::MAX));
     let used = u64::MAX - fixture.disk.free_bytes().expect("it has a capacity");
-    fixture.disk.set_capacity(Some(used + crate::rebuild::MIN_FREE_BYTES / 2));
+    fixture.disk.set_capacity(Some(used + crate::upkeep::defragment::MIN_FREE_BYTES / 2));
 
     fixture.flush_all().await;
     assert!(!has_two_files(&fixture));

@@ -4,8 +4,8 @@ use bytes::BytesMut;
 use prost::Message;
 
 use super::*;
-use crate::frame::{self, Footer, Kind, Stream};
-use crate::row::RowId;
+use crate::model::RowId;
+use crate::model::frame::{self, Footer, Kind, Stream};
 use bellwether_base::free_space::SNAPSHOT_SPARE_BYTES;
 
 /// Copies the flushed state of `from` to `to`, in pieces of an unusual size.

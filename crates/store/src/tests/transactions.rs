@@ -87,7 +87,7 @@ async fn a_put_can_keep_the_value_or_the_lease_of_a_key_that_exists() {
 
 /// The result of a transaction that only reads, which must be the same in the log and outside of it.
 pub(crate) async fn read_both_ways(fixture: &mut Fixture, txn: Txn) -> Reply {
-    let direct = fixture.store.read_txn(&txn, &range::Unpaced).await.expect("readable");
+    let direct = fixture.store.read_txn(&txn, &crate::read::range::Unpaced).await.expect("readable");
     assert_eq!(fixture.apply_one(Op::Txn(txn).into()), direct);
     direct
 }

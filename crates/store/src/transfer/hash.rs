@@ -6,7 +6,7 @@
 //!
 //! There are two ways to compute the hash:
 //!
-//! - [`SharedStore::state_hash`] hashes the state that is applied at this moment, in one go.
+//! - [`Store::state_hash`] hashes the state that is applied at this moment, in one go.
 //! - A *mark* in the log selects the state right after the marked entry, which is the same on every
 //!   replica. The worker ends a transaction there and publishes a view of the database at that point. A
 //!   [`StateHasher`] reads that view in small steps, while the node continues its work.
@@ -15,18 +15,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use prost::Message;
 use tokio::sync::mpsc;
 
-use super::compression::StoredRow;
-use super::database::{ResponsesRange, RowsRange, View, redb_error};
-use super::idempotency::HEAD_BYTES;
-use super::row::RowId;
-use super::state::SharedStore;
-use super::tail::TailEntry;
-use super::types::{AppliedMembership, AppliedState, Lease, ReadError};
-use bellwether_base::types::{LogId, MemberId, Revision};
+use crate::Store;
+use crate::database::{ResponsesRange, RowsRange, StoredRow, View, redb_error};
+use crate::model::{AppliedMembership, AppliedState, HEAD_BYTES, Lease, ReadError, RowId};
+use crate::state::MarkedState;
+use bellwether_base::types::{LogId, Revision};
 
 pub type StateHash = [u8; 32];
 
@@ -38,14 +34,12 @@ pub const STATE_HASH_FORMAT: u32 = 3;
 /// of work.
 const STEP_ROWS: usize = 1_000;
 const STEP_BYTES: usize = 1024 * 1024;
-/// The number of marked states that can wait to be hashed. Each keeps old pages of the database alive.
-/// So a marked state is skipped if another one already waits.
-const WAITING_MARKS: usize = 1;
 
-impl SharedStore {
-    pub(crate) fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
+impl Store {
+    /// The hash of the whole state, without logically compacted rows. Reads every row.
+    pub fn state_hash(&self) -> io::Result<(Option<LogId>, StateHash)> {
         let (mut pass, clock_ms, first_response, tail, view, applied) = {
-            let state = self.state.read();
+            let state = self.inner.shared.state.read();
             let (compacted, swept) = (state.compacted, state.view.meta.sweep().reached);
             let pass = HashPass::new(state.visible, compacted, swept, &state.applied);
             let (clock_ms, first_response) = (state.leases.clock_ms(), state.responses.first());
@@ -92,11 +86,12 @@ pub struct KeysHash {
     pub compacted: Option<Revision>,
 }
 
-impl SharedStore {
-    /// The hash of the keys at revision `at`, or of the newest keys. Reads every row.
-    pub(crate) fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash, ReadError> {
+impl Store {
+    /// The hash of the keys and their history up to `at`, without leases and membership. Reads
+    /// every row.
+    pub fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash, ReadError> {
         let (mut pass, tail, view, upto, compacted) = {
-            let state = self.state.read();
+            let state = self.inner.shared.state.read();
             let upto = state.readable(at)?;
             // Treats all history before `upto` as compacted, so that only the keys remain.
             let pass = HashPass::over_keys(upto, state.view.meta.sweep().reached);
@@ -121,23 +116,15 @@ impl SharedStore {
         let compacted = Some(compacted).filter(|revision| *revision > 0);
         Ok(KeysHash { hash: pass.hasher.finalize().into(), revision: upto, compacted })
     }
-}
 
-/// The database right after an entry with a mark.
-pub struct MarkedState {
-    pub at: LogId,
-    /// The leader that asked for the comparison.
-    pub proposer: MemberId,
-    view: Arc<View>,
+    /// Returns the database's state at each mark that is applied from now on. Marks are skipped while
+    /// the receiver is busy. Only the last caller of this function receives states.
+    pub fn follow_marks(&self) -> mpsc::Receiver<MarkedState> {
+        self.inner.shared.marks.follow()
+    }
 }
 
 impl MarkedState {
-    /// Returns `None` if the last flushed entry has no mark. `view` is the database after that entry.
-    pub(super) fn of(last: &TailEntry, view: &Arc<View>) -> Option<Self> {
-        let (proposer, at) = (last.mark?, last.applied.last?);
-        Some(Self { at, proposer, view: view.clone() })
-    }
-
     pub fn hasher(self) -> io::Result<StateHasher> {
         let meta = &self.view.meta;
         let mut pass = HashPass::new(meta.revision, meta.compacted, meta.sweep().reached, &meta.applied());
@@ -175,26 +162,6 @@ impl StateHasher {
             }
         }
         Ok(None)
-    }
-}
-
-/// Passes marked states from the worker to the task that compares them, if there is one.
-#[derive(Default)]
-pub(super) struct Marks(Mutex<Option<mpsc::Sender<MarkedState>>>);
-
-impl Marks {
-    /// Returns a receiver for all later marked states. Earlier receivers get none.
-    pub(crate) fn follow(&self) -> mpsc::Receiver<MarkedState> {
-        let (sender, receiver) = mpsc::channel(WAITING_MARKS);
-        *self.0.lock() = Some(sender);
-        receiver
-    }
-
-    pub(crate) fn publish(&self, marked: MarkedState) {
-        let sender = self.0.lock().clone();
-        // If no task compares states, or it is still busy, the state is dropped. The next mark will
-        // be enough.
-        let _ = sender.map(|sender| sender.try_send(marked));
     }
 }
 

@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::index::{IndexBuilder, Latest, value_len};
-use super::row::{Row, RowId};
-use super::types::Lease;
+use crate::index::{IndexBuilder, Latest, value_len};
+use crate::model::{Lease, Row, RowId};
 
 /// Stands in for a lease whose record is missing. The owner can still renew it, and otherwise its keys expire.
 pub(super) const SUBSTITUTE_LEASE: Lease = Lease { ttl_s: 60, deadline_ms: 60_000 };

@@ -6,10 +6,9 @@
 use std::io;
 use std::sync::Arc;
 
-use super::backend::CorruptionFlag;
-use super::checkpoint;
-use super::database::STATE_FILE;
 use super::snapshot::{self, ReceivedSnapshot, SnapshotWriter};
+use crate::boot::checkpoint;
+use crate::database::{CorruptionFlag, STATE_FILE};
 use bellwether_base::env::Disk;
 
 /// The most recent corrupt database file. Each repair replaces it, so that a bad disk does not also become full.

@@ -9,20 +9,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
-use bellwether_base::env::Disk;
-use bellwether_base::types::Revision;
 use bytes::Bytes;
 
-use super::compression::StoredRow;
-use super::database::{Database, STATE_FILE, Writer, invalid};
-use super::meta::Meta;
-use super::pages::{Pages, Visit};
-use super::part::{BulkLoader, Part};
 use super::relink::{Relinker, SUBSTITUTE_LEASE};
-use super::row::{Row, RowId};
-use super::sweep::Sweep;
-use super::times::TimeSample;
-use super::types::Lease;
+use crate::database::{BulkLoader, Database, Meta, Pages, Part, STATE_FILE, StoredRow, Sweep, Visit, Writer};
+use crate::model::{Lease, Row, RowId, TimeSample};
+use bellwether_base::env::Disk;
+use bellwether_base::error::invalid;
+use bellwether_base::types::Revision;
 
 /// The repairs and the losses of a salvage.
 #[derive(Debug, Default)]

@@ -3,8 +3,10 @@
 
 use std::sync::atomic::Ordering;
 
-use super::index::History;
-use super::{IndexMemory, KeyRange, Pace, Store};
+use crate::Store;
+use crate::index::{History, IndexMemory};
+use crate::model::KeyRange;
+use crate::read::Pace;
 use bellwether_base::types::Revision;
 
 /// While memory is short, the tail gets this fraction of its budget. Its keys are in the index, too, and no sweep can

@@ -9,10 +9,8 @@ use std::io;
 
 use redb::ReadableTable as _;
 
-use super::compression::{RowBytes, StoredRow};
-use super::database::{Database, View, redb_error};
-use super::part::Part;
-use super::row::RowId;
+use crate::database::{Database, Part, RowBytes, StoredRow, View, redb_error};
+use crate::model::RowId;
 use bellwether_base::env::Workers;
 use bellwether_base::free_space;
 use bellwether_base::types::Revision;
@@ -25,7 +23,7 @@ const MIN_FILE_BYTES: u64 = if cfg!(test) { 2_000_000 } else { 64 * 1024 * 1024 
 const MAX_SPACE_AMPLIFICATION: u64 = 4;
 
 /// With less free space, a rebuild that nobody has asked for gives way, before writes would be refused.
-pub(super) const MIN_FREE_BYTES: u64 =
+pub(crate) const MIN_FREE_BYTES: u64 =
     if cfg!(test) { MIN_FILE_BYTES } else { free_space::RESERVE_BYTES + 4 * STEP_BYTES };
 
 /// The steps that copy twice as much as was written. So a rebuild ends before the rows have doubled.

@@ -5,13 +5,12 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use super::pages::PAGE_BYTES;
-use super::{KeyRange, Store};
+use crate::Store;
+use crate::database::tombstones;
+use crate::model::KeyRange;
 use bellwether_base::free_space;
 use bellwether_base::proto::log::{Command, CommandBatch, Delete, Txn, command::Op, txn_op};
 
-/// A tombstone's id, its numbers and its share of the inner pages, in bytes.
-const OVERHEAD_BYTES: u64 = 32;
 /// The keys that are measured under one lock, which takes some tens of microseconds.
 const KEYS_PER_STEP: usize = if cfg!(test) { 3 } else { 1024 };
 
@@ -54,22 +53,11 @@ impl Deletion {
     }
 }
 
-/// The space of one tombstone without its author, which the index does not know.
-pub(super) fn cost(key: &[u8]) -> u64 {
-    cost_with_author(key, 0)
-}
-
-/// The space of one tombstone, including its share of the page's unused end.
-fn cost_with_author(key: &[u8], author_bytes: u64) -> u64 {
-    let bytes = key.len() as u64 + author_bytes + OVERHEAD_BYTES;
-    PAGE_BYTES.checked_div(PAGE_BYTES / bytes).unwrap_or(bytes.next_power_of_two())
-}
-
 /// The cost of the first keys, and the last of them if more may follow.
 fn step<'a>(keys: impl Iterator<Item = &'a [u8]>, author_bytes: u64) -> (u64, Option<&'a [u8]>) {
     let (mut bytes, mut last) = (0, None);
     for (number, key) in (1..=KEYS_PER_STEP).zip(keys) {
-        bytes += cost_with_author(key, author_bytes);
+        bytes += tombstones::cost_with_author(key, author_bytes);
         last = (number == KEYS_PER_STEP).then_some(key);
     }
     (bytes, last)
@@ -79,8 +67,8 @@ impl Store {
     /// No deletion can take more space than this.
     pub fn max_tombstone_bytes(&self) -> u64 {
         let stats = self.stats();
-        let author_bytes = self.inner.shared.state.read().max_author_bytes();
-        2 * (stats.row_bytes + stats.keys * (OVERHEAD_BYTES + author_bytes))
+        let author_bytes = self.inner.shared.state.read().applied.max_author_bytes();
+        2 * (stats.row_bytes + stats.keys * (tombstones::OVERHEAD_BYTES + author_bytes))
     }
 
     /// The space of the tombstones that no compaction has removed yet.
@@ -136,7 +124,7 @@ impl Store {
 
     fn measure_keys(&self, deletion: &Deletion, after: Option<&Bytes>) -> (u64, Option<Bytes>) {
         let state = self.inner.shared.state.read();
-        let author_bytes = state.max_author_bytes();
+        let author_bytes = state.applied.max_author_bytes();
         let owned = |(bytes, last): (u64, Option<&[u8]>)| (bytes, last.map(Bytes::copy_from_slice));
         match deletion {
             Deletion::Lease(id) => {

@@ -7,9 +7,8 @@ use std::sync::Arc;
 
 use redb::ReadableTable;
 
-use super::compression::StoredRow;
-use super::database::redb_error;
 use super::worker::Flusher;
+use crate::database::{StoredRow, redb_error};
 
 impl Flusher {
     /// Flips a bit in the middle of the key's newest value. The change is on disk when this

@@ -1,4 +1,4 @@
-//! Gives the space of removed rows back to a disk that has no room for a `rebuild`.
+//! Gives the space of removed rows back to a disk that has no room to `defragment`.
 //!
 //! The worker punches holes into the pages that are free. But small rows share their pages, and redb merges two pages
 //! only when one is less than a third full. For example, deleting every second key frees no page at all. So after a
@@ -11,10 +11,9 @@ use std::sync::Arc;
 
 use redb::ReadableTable as _;
 
-use super::database::{RowsWriter, redb_error};
-use super::pages::PAGE_BYTES;
-use super::row::RowId;
 use super::worker::Flusher;
+use crate::database::{PAGE_BYTES, RowsWriter, redb_error};
+use crate::model::RowId;
 use bellwether_base::free_space;
 
 /// The size of the rows that one step of a repack reads, in bytes.

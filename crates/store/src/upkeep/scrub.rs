@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
-use super::Store;
-use super::state::SharedStore;
-use super::verified::bytes_of;
+use crate::Store;
+use crate::database::bytes_of;
+use crate::state::SharedStore;
 
 impl Store {
     /// The first sign that the database cannot be trusted. From then on, nothing is flushed, and whatever needs the

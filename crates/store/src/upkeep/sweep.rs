@@ -32,12 +32,9 @@ use std::io;
 use bytes::Bytes;
 use redb::{ReadableTable as _, ReadableTableMetadata as _};
 
-use super::compression::{RowBytes, StoredRow};
-use super::database::{RowsWriter, redb_error};
-use super::meta::Meta;
-use super::pages::PAGE_BYTES;
-use super::row::RowId;
-use super::state::SharedStore;
+use crate::database::{Meta, PAGE_BYTES, RowBytes, RowsWriter, StoredRow, Sweep, redb_error};
+use crate::model::RowId;
+use crate::state::SharedStore;
 use bellwether_base::types::Revision;
 
 /// The least number of rows that one step looks at: about ten milliseconds of work. Tests use short
@@ -53,54 +50,8 @@ const ROOM_PER_ROW: u64 = 8 * PAGE_BYTES;
 /// about 40 µs, during which no entry is applied and no reader gets the lock.
 pub(super) const ROWS_PER_LOCK: usize = 100;
 
-/// The progress of the sweep.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sweep {
-    /// The current pass has looked at the rows from here...
-    pub began: RowId,
-    /// ...to here...
-    pub reached: RowId,
-    /// ...and removed those that were replaced up to this revision. 0 if an older version made the
-    /// pass, without a goal.
-    pub goal: Revision,
-}
-
 /// A row that was removed from the database: the key, to find the row in the index, and the id.
 pub(super) type Swept = (Bytes, RowId);
-
-impl Sweep {
-    /// The progress after a complete pass over a database without replaced rows.
-    pub(crate) fn nothing_left(compacted: Revision) -> Self {
-        Self { began: RowId::default(), reached: RowId::last_of(compacted), goal: compacted }
-    }
-
-    /// Whether there are rows left to look at.
-    pub(crate) fn is_behind(&self, compacted: Revision) -> bool {
-        self.reached < RowId::last_of(compacted)
-    }
-
-    /// Whether the sweep has removed the value in row `version`, which row `next` replaced.
-    pub(crate) fn has_removed(&self, version: RowId, next: RowId) -> bool {
-        let was_looked_at = (self.began..=self.reached).contains(&version);
-        next <= self.reached || was_looked_at && next.revision <= self.goal
-    }
-
-    /// Continues the current pass. If that pass is complete, begins the next one, up to `goal`.
-    fn toward(self, goal: Revision) -> Self {
-        let is_over = self.goal == 0 || self.reached >= RowId::last_of(self.goal);
-        if is_over { Self { began: self.next_row(), goal, ..self } } else { self }
-    }
-
-    /// The first row of the next step.
-    fn next_row(&self) -> RowId {
-        let RowId { revision, sub } = self.reached;
-        match self.reached == RowId::last_of(revision) {
-            // A complete pass has left the tombstones of its last revision.
-            true => RowId::first_of(revision),
-            false => RowId { revision, sub: sub + 1 },
-        }
-    }
-}
 
 /// A row that the current step looks at.
 struct ScannedRow {

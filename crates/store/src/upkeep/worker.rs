@@ -2,47 +2,43 @@
 //!
 //! The worker flushes the tail, sweeps compacted rows, writes checkpoints and smaller files, and
 //! installs snapshots. The jobs run one after the other, so they need no locks against each other.
-//! The `schedule` triggers the worker while there is work. On an idle store nothing runs.
+//! The `timer` triggers the worker while there is work. On an idle store nothing runs.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::checkpoint::{self, CheckpointWriter};
-use super::database::{Database, NEW_STATE_FILE, STATE_FILE, View, invalid};
-use super::hash::MarkedState;
-use super::meta::Meta;
-use super::rebuild::{self, Rebuilder};
-use super::release::Reclaimable;
-use super::snapshot::ReceivedSnapshot;
-use super::state::{SharedStore, StoreState};
+use super::defragment::{self, Rebuilder};
+use super::jobs::Job;
+use super::reclaim::Reclaimable;
 use super::sweep::{self, Swept};
-use super::tail::TailEntry;
-use bellwether_base::env::Workers;
-use bellwether_base::env::fenced_disk;
+use crate::boot::checkpoint::{self, CheckpointWriter};
+use crate::database::{Database, Meta, NEW_STATE_FILE, STATE_FILE, View};
+use crate::state::{MarkedState, SharedStore, StoreState, TailEntry};
+use crate::transfer::ReceivedSnapshot;
 use bellwether_base::env::planted::{Bug, is_planted};
 use bellwether_base::env::workers::Worker;
+use bellwether_base::env::{Workers, fenced_disk};
+use bellwether_base::error::invalid;
 use bellwether_base::free_space;
 use bellwether_base::types::Revision;
 
 /// A tail of this size, in bytes, is flushed at once. One transaction also has at most about this
 /// size, unless a single log entry is larger. Larger transactions would delay the log's fsyncs on
 /// the same disk.
-pub(super) const FLUSH_EARLY_BYTES: u64 = 8 * 1024 * 1024;
+pub(crate) const FLUSH_EARLY_BYTES: u64 = 8 * 1024 * 1024;
 /// A checkpoint is due when the next boot would have to read this many rows, which takes half a
 /// second. Each checkpoint writes all versions of all keys. So the new rows must also be at least
 /// one part in [`CHECKPOINT_DIVISOR`] of them.
-pub(super) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 };
+pub(crate) const CHECKPOINT_ROWS: u64 = if cfg!(test) { 50_000 } else { 400_000 };
 const CHECKPOINT_DIVISOR: u64 = 8;
 /// Like [`CHECKPOINT_DIVISOR`], for the checkpoint when the node stops and has nothing else to do.
 const FINAL_CHECKPOINT_DIVISOR: u64 = 64;
 /// A checkpoint with fewer swept rows than this costs a boot at most 10 MB of memory for them.
-pub(super) const MIN_OUTDATED_ROWS: u64 = if cfg!(test) { 1_000 } else { 40_000 };
+pub(crate) const MIN_OUTDATED_ROWS: u64 = if cfg!(test) { 1_000 } else { 40_000 };
 /// A sweep looks at this many rows for each row that is flushed, so that it catches up whatever the load...
 const SWEPT_PER_FLUSHED_ROW: u64 = 4;
 /// ...unless the flush has taken this long, because a sweep that waits for the disk must not stall the writes.
@@ -50,25 +46,8 @@ const MAX_PACED_FLUSH: Duration = Duration::from_millis(500);
 /// A node that is short of memory takes as long as these need. Its tail fills meanwhile, and so the writers wait.
 const URGENTLY_SWEPT_PER_FLUSHED_ROW: u64 = 16;
 
-type Done = oneshot::Sender<io::Result<()>>;
-
-pub(super) enum Job {
-    /// Flush, and continue a sweep. The timer sends this job too, without a receiver for the
-    /// result.
-    Flush(Option<Done>),
-    Install(ReceivedSnapshot, Done),
-    /// Write a checkpoint, if there are many new rows since the last one.
-    Checkpoint(Done),
-    /// Make the database's file as small as possible.
-    Shrink(Done),
-    /// Return some space of removed rows to the file system, and say whether there is more.
-    ReleaseSpace(oneshot::Sender<io::Result<bool>>),
-    /// Corrupt the newest row of this key.
-    InjectCorruption(Bytes, Done),
-}
-
 /// Starts the worker on `database`.
-pub(super) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Database) -> Worker<Job> {
+pub(crate) fn start(workers: &Workers, shared: Arc<SharedStore>, database: Database) -> Worker<Job> {
     let new_rows = shared.state.read().rows_read;
     let mut flusher = Flusher {
         database,
@@ -402,7 +381,7 @@ impl Flusher {
     /// Keeps a rebuild ahead of the writes, of which this many bytes were just flushed. No sweep runs until it ends, so
     /// both files would otherwise grow without a bound.
     fn pace_rebuild(&mut self, flushed_bytes: u64) -> io::Result<()> {
-        for _ in 0..rebuild::steps_to_outrun(flushed_bytes) {
+        for _ in 0..defragment::steps_to_outrun(flushed_bytes) {
             if self.rebuilding.is_none() {
                 break;
             }
@@ -413,7 +392,7 @@ impl Flusher {
 
     /// Continues to write a smaller file, or begins if that is worthwhile.
     fn advance_rebuild(&mut self) -> io::Result<()> {
-        if self.rebuilding.is_some() && !self.has_free(rebuild::MIN_FREE_BYTES) {
+        if self.rebuilding.is_some() && !self.has_free(defragment::MIN_FREE_BYTES) {
             tracing::warn!("Gave up rewriting {STATE_FILE}, because the disk is nearly full");
             return self.abandon_rebuild();
         }
@@ -446,7 +425,7 @@ impl Flusher {
     fn is_rebuild_due(&self, view: &View) -> io::Result<bool> {
         let is_swept = self.checkpoint_writer.is_none() && self.shared.sweep_goal(&view.meta).is_none();
         let free_bytes = self.shared.disk.free_bytes();
-        Ok(is_swept && rebuild::is_due(view.disk_bytes()?, view.meta.stored_bytes(), free_bytes))
+        Ok(is_swept && defragment::is_due(view.disk_bytes()?, view.meta.stored_bytes(), free_bytes))
     }
 
     fn finish_rebuild(&mut self, rebuilding: Rebuilder, view: &View) -> io::Result<()> {
@@ -475,7 +454,7 @@ impl Flusher {
         self.flush()?;
         let view = self.shared.state.read().view.clone();
         let disk = self.shared.disk.clone();
-        let margin = rebuild::margin_bytes(&view)?;
+        let margin = defragment::margin_bytes(&view)?;
         let has_room = |bytes: u64| disk.free_bytes().is_none_or(|free| free >= bytes + margin);
         if !has_room(view.meta.stored_bytes()) {
             return Ok(false);
@@ -519,10 +498,6 @@ impl Flusher {
         self.shared.schedule.flush_soon();
         Ok(())
     }
-}
-
-pub(super) fn worker_ended() -> io::Error {
-    io::Error::other("its worker has ended")
 }
 
 /// A copy of the error for one more caller.

@@ -24,17 +24,16 @@ mod write;
 
 use prost::Message;
 
-pub(super) use read::{Checkpoint, read};
-pub(super) use write::CheckpointWriter;
-
-use super::row::RowId;
-use super::state::StoreState;
+use crate::model::RowId;
+use crate::state::StoreState;
 use bellwether_base::env::Disk;
+pub(crate) use read::{Checkpoint, read};
+pub(crate) use write::CheckpointWriter;
 
-pub(super) const CHECKPOINT_FILE: &str = "state.index";
+pub(crate) const CHECKPOINT_FILE: &str = "state.index";
 /// A checkpoint that is being written. The file is renamed to [`CHECKPOINT_FILE`] once it is
 /// complete and on disk. If it exists at startup, it is left over from a crash.
-pub(super) const NEW_CHECKPOINT_FILE: &str = "state.index.new";
+pub(crate) const NEW_CHECKPOINT_FILE: &str = "state.index.new";
 const FORMAT: u32 = 2;
 
 /// Identifies the database, and the rows that the checkpoint covers.
@@ -87,12 +86,12 @@ struct Footer {
 }
 
 /// Removes all checkpoint files, before another database replaces the current one.
-pub(super) fn remove(disk: &dyn Disk) -> std::io::Result<()> {
+pub(crate) fn remove(disk: &dyn Disk) -> std::io::Result<()> {
     disk.remove(NEW_CHECKPOINT_FILE)?;
     disk.remove(CHECKPOINT_FILE)
 }
 
 /// Removes a checkpoint that was of no use to this boot, because each later one would need the memory to read it.
-pub(super) fn remove_if_unused(disk: &dyn Disk, loaded: &StoreState) -> std::io::Result<()> {
+pub(crate) fn remove_if_unused(disk: &dyn Disk, loaded: &StoreState) -> std::io::Result<()> {
     if loaded.rows_read == loaded.view.row_count()? { disk.remove(CHECKPOINT_FILE) } else { Ok(()) }
 }

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, record};
-use crate::database::{View, invalid};
-use crate::frame::{self, Kind};
-use crate::index::{History, Key, Older, SortedKeys};
-use crate::load::LoadedKeys;
-use crate::row::RowId;
+use crate::boot::load::LoadedKeys;
+use crate::database::{Sweep, View};
+use crate::index::{History, Older, SortedKeys};
+use crate::model::frame::{self, Kind};
+use crate::model::{Key, RowId};
 use crate::state::StoreState;
-use crate::sweep::Sweep;
 use bellwether_base::env::Disk;
 use bellwether_base::env::workers::Workers;
+use bellwether_base::error::invalid;
 use bellwether_base::types::Revision;
 
 /// A complete and intact checkpoint, which may still not belong to the database.
@@ -163,5 +163,25 @@ impl SweptVersions<'_> {
             true => Ok(self.view.row_crc(id)?.is_none()),
             false => Ok(id < self.sweep.reached),
         }
+    }
+}
+
+impl StoreState {
+    /// Loads the state with the help of the checkpoint, if possible.
+    pub(crate) fn open(
+        view: Arc<View>,
+        checkpoint: io::Result<Option<Checkpoint>>,
+        workers: &Workers,
+    ) -> io::Result<Self> {
+        let followed =
+            checkpoint.and_then(|checkpoint| checkpoint.map(|it| it.catch_up(&view, workers)).transpose());
+        match followed {
+            Ok(Some(state)) => return Ok(state),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!(%error, "cannot use the checkpoint of the index; reading the whole database")
+            }
+        }
+        Self::load(view, workers)
     }
 }

@@ -4,9 +4,9 @@ use std::io;
 
 use prost::encoding::{decode_varint, encode_varint};
 
-use crate::database::invalid;
-use crate::index::{History, Key, Latest, Older};
-use crate::row::RowId;
+use crate::index::{History, Latest, Older};
+use crate::model::{Key, RowId};
+use bellwether_base::error::invalid;
 
 /// Appends a key, its lease (0 for none) and its versions: the older ones, oldest first, and then
 /// the newest.

@@ -8,8 +8,8 @@ use prost::Message;
 
 use super::{CHECKPOINT_FILE, FORMAT, Footer, Header, NEW_CHECKPOINT_FILE, record};
 use crate::database::View;
-use crate::frame::{self, Kind};
 use crate::index::{History, Latest, Older};
+use crate::model::frame::{self, Kind};
 use crate::state::{SharedStore, StoreState};
 use bellwether_base::env::{Disk, File};
 use bellwether_base::types::Revision;

@@ -14,13 +14,13 @@ mod verify;
 use std::io;
 use std::ops::Range;
 
-use bellwether_base::env::File;
 use twox_hash::XxHash3_128;
 
 pub(crate) use self::in_order::{InOrder, ReadAhead};
 pub(crate) use self::table::Table;
 pub(crate) use self::verify::verify_all;
-use crate::database::invalid;
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 pub(crate) const PAGE_BYTES: u64 = 4096;
 /// The file header also stores this number and the page size, but no checksum protects them there.

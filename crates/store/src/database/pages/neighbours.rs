@@ -3,10 +3,9 @@
 use std::io;
 use std::ops::Range;
 
-use bellwether_base::env::File;
-
 use super::{Link, Page, Tree};
-use crate::database::invalid;
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 /// Reading a gap of this size takes a cloud volume about as long as another request.
 const MAX_GAP_BYTES: u64 = 32 * 1024;

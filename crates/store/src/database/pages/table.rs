@@ -5,11 +5,10 @@
 use std::io;
 use std::sync::Arc;
 
-use bellwether_base::env::File;
-
 use super::neighbours::{self, Unverified};
 use super::{BRANCH, Header, Item, LEAF, Link, Page, Tree, verify};
-use crate::database::invalid;
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 /// The leaves of a table that have not been read yet, in the order of their keys.
 pub(crate) struct Table {

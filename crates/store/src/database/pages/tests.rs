@@ -1,11 +1,9 @@
 //! A database in which one page has arbitrary bytes, and all checksums above it match.
 
+use super::*;
+use crate::database::{STATE_FILE, free_pages};
 use bellwether_base::env::Disk;
 use bellwether_base::env::fake_disk::FakeDisk;
-
-use super::*;
-use crate::database::STATE_FILE;
-use crate::free_pages;
 
 /// A page that is in use.
 struct Used {

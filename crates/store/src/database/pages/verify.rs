@@ -6,14 +6,13 @@
 
 use std::io;
 
-use bellwether_base::env::File;
-
 use super::neighbours::{self, Unverified, mismatch};
 use super::{
     BRANCH, HEADER_BYTES, Header, LEAF, PAGE_BYTES, Page, REGION_PAGES, Tree, catalogs_in, is_intact_slot,
     number, slot_range,
 };
-use crate::database::invalid;
+use bellwether_base::env::File;
+use bellwether_base::error::invalid;
 
 /// The flag in byte 9 of the header which says that the current slot was written after its pages were durable.
 const TWO_PHASE_COMMIT: u8 = 4;

@@ -23,6 +23,7 @@ use bellwether_base::proto::log::{
     self, ChangeUsers, Permission, Role, RolePermission, Unauthorized, User, UserRole,
 };
 
+pub(crate) use authorize::MissingPermission;
 pub use authorize::{Access, Principal};
 pub(crate) use permissions::{UserPermissions, sorted_permissions};
 
@@ -58,7 +59,7 @@ impl PartialEq for Users {
 impl Eq for Users {}
 
 impl Users {
-    pub(super) fn of(all: log::Users) -> Self {
+    pub(crate) fn of(all: log::Users) -> Self {
         Self::default().changed_to(all)
     }
 
@@ -87,7 +88,7 @@ impl Users {
         self.0.as_deref().map_or(0, |known| known.longest_name_bytes)
     }
 
-    pub(super) fn all(&self) -> Option<&log::Users> {
+    pub(crate) fn all(&self) -> Option<&log::Users> {
         self.0.as_deref().map(|known| &known.all)
     }
 
@@ -97,7 +98,7 @@ impl Users {
     }
 
     /// The revision of the users while authentication is on, or 0 while it is off.
-    pub(super) fn auth_revision(&self) -> u64 {
+    pub(crate) fn auth_revision(&self) -> u64 {
         if self.auth_enabled() { self.revision() } else { 0 }
     }
 
@@ -129,7 +130,7 @@ impl Users {
         roles.get(role_position(roles, name).ok()?)
     }
 
-    pub(super) fn change(&mut self, change: &ChangeUsers) -> Result<(), Unauthorized> {
+    pub(crate) fn change(&mut self, change: &ChangeUsers) -> Result<(), Unauthorized> {
         let first = || log::Users { revision: FIRST_REVISION, ..log::Users::default() };
         let mut all = self.all().cloned().unwrap_or_else(first);
         let change = change.change.as_ref().ok_or(Unauthorized::InvalidManagement)?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{ROOT, role_position};
-use crate::types::KeyRange;
+use crate::model::types::KeyRange;
 use bellwether_base::proto::log::permission::Kind;
 use bellwether_base::proto::log::{Permission, Role, User};
 

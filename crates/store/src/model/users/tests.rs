@@ -5,7 +5,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::*;
-use crate::types::KeyRange;
+use crate::model::types::KeyRange;
 use bellwether_base::proto::log::Nothing;
 use bellwether_base::proto::log::permission::Kind;
 

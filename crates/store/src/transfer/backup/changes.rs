@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use bellwether_base::proto::log;
-use bellwether_base::types::Revision;
 use bytes::Bytes;
 use prost::Message;
 
 use super::EtcdLease;
 use super::record::ChangeRecord;
 use crate::Store;
-use crate::types::HistoryPage;
+use crate::model::HistoryPage;
+use bellwether_base::proto::log;
+use bellwether_base::types::Revision;
 
 /// All changes of some consecutive revisions. Continuous backups store this message, so its tags never change.
 #[derive(Clone, PartialEq, Message)]

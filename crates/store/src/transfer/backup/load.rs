@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 
 use aws_lc_rs::digest;
-use bellwether_bolt::{ReadAt, Reader};
 use bytes::Bytes;
 use prost::Message;
 
@@ -15,18 +14,15 @@ use super::{
     AUTH, AUTH_REVISION, COMPACTED, ENABLED, EtcdLease, EtcdRole, EtcdUser, HASH_BYTES, IncrementalChanges,
     LEASES, META, OUR_USERS, ROLES, SWEPT, USED_BY_ETCD, USERS, take_revision,
 };
-use crate::database::{Database, Writer, invalid};
-use crate::meta::Meta;
-use crate::part::{BulkLoader, Part};
-use crate::relink::{Relinker, SUBSTITUTE_LEASE};
-use crate::sweep::Sweep;
-use crate::times::TimeSample;
-use crate::types::{AppliedMembership, AppliedState, Lease};
-use crate::users::{ROOT, Users, sorted_permissions};
+use crate::database::{BulkLoader, Database, Meta, Part, Sweep, Writer};
+use crate::model::{AppliedMembership, AppliedState, Lease, ROOT, TimeSample, Users, sorted_permissions};
+use crate::transfer::relink::{Relinker, SUBSTITUTE_LEASE};
 use bellwether_base::env::workers::Workers;
 use bellwether_base::env::{Disk, random};
+use bellwether_base::error::invalid;
 use bellwether_base::proto::log;
 use bellwether_base::types::{LogId, Revision};
+use bellwether_bolt::{ReadAt, Reader};
 
 /// The number of bytes that are read at once to compute the hash.
 const HASH_STEP: usize = 1 << 20;
@@ -457,8 +453,8 @@ mod tests {
     use bellwether_bolt::{Items, Leaves, SmallBucket};
 
     use super::*;
-    use crate::backup::{KEYS, put_revision};
-    use crate::row::RowId;
+    use crate::model::RowId;
+    use crate::transfer::backup::{KEYS, put_revision};
     use bellwether_base::env::fake_disk::FakeDisk;
     use bellwether_etcd_api::mvccpb::KeyValue;
 

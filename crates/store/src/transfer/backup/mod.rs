@@ -22,9 +22,8 @@ use std::io;
 
 use prost::Message;
 
-use super::database::invalid;
-use super::row::RowId;
-use super::types::Lease;
+use crate::model::{Lease, RowId};
+use bellwether_base::error::invalid;
 
 pub use changes::{ChangePage, ChangePageEncoder, IncrementalChanges, RevisionTime};
 pub use load::{BackupFile, HashCheck, Restored};

@@ -2,9 +2,6 @@
 
 use std::io;
 
-use bellwether_base::env::workers::Workers;
-use bellwether_base::types::Revision;
-use bellwether_bolt::ReadAt;
 use prost::Message;
 
 use super::load::{BackupFile, corrupt};
@@ -13,10 +10,11 @@ use super::{
     ChangePage, IncrementalChanges, KEYS, META, OUR_TIMES, OurTimes, PARTIAL, POSSIBLY_STALE, REVISION_BYTES,
     RevisionTime, TOMBSTONE, USED_BY_ETCD, take_revision,
 };
-use crate::author::Author;
-use crate::database::invalid;
-use crate::row::{Row, RowId};
-use crate::types::Change;
+use crate::model::{Author, Change, Row, RowId};
+use bellwether_base::env::workers::Workers;
+use bellwether_base::error::invalid;
+use bellwether_base::types::Revision;
+use bellwether_bolt::ReadAt;
 
 impl<R: ReadAt> BackupFile<R> {
     /// Makes the backup end at this revision. Reading it fails if it does not reach that far.

@@ -7,10 +7,8 @@ use bytes::Bytes;
 use prost::{Message, length_delimiter_len};
 
 use super::load::corrupt;
-use crate::author::Author;
-use crate::compression::StoredRow;
-use crate::row::{Row, RowId, RowRef};
-use crate::types::{Change, HistoryRow};
+use crate::database::StoredRow;
+use crate::model::{Author, Change, HistoryRow, Row, RowId, RowRef};
 
 /// etcd's message `mvccpb.KeyValue`, with two fields for the author. etcd and our older versions skip those.
 #[derive(Clone, PartialEq, Message)]

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use super::load::{BackupFile, corrupt};
+use crate::model::{Row, RowId};
 use bellwether_base::types::Revision;
 use bellwether_bolt::ReadAt;
-
-use super::load::{BackupFile, corrupt};
-use crate::row::{Row, RowId};
 
 /// The revision of the first write to an empty store.
 const FIRST: Revision = 2;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::{io, iter};
 
 use aws_lc_rs::digest;
-use bellwether_bolt::{Items, SmallBucket, Writer};
 use bytes::{Buf, Bytes};
 use prost::Message;
 
@@ -14,15 +13,14 @@ use super::{
     HASH_BYTES, KEYS, LEASES, META, OUR_TIMES, OUR_USERS, OurTimes, PARTIAL, POSSIBLY_STALE, ROLES,
     RevisionTime, STORAGE_VERSION, USERS, put_key, put_revision, record, sizes,
 };
-use crate::ROOT;
-use crate::database::View;
-use crate::pages::ReadAhead;
-use crate::row::RowId;
-use crate::rows::AllRows;
-use crate::times::Times;
+use crate::Store;
+use crate::database::{AllRows, ReadAhead, View};
+use crate::model::{ROOT, RowId};
+use crate::state::Times;
 use bellwether_base::env::workers::Workers;
 use bellwether_base::proto::log;
 use bellwether_base::types::Revision;
+use bellwether_bolt::{Items, SmallBucket, Writer};
 
 /// The database as of its last flush, while writes continue. All backups from the same source have the
 /// same bytes.
@@ -35,6 +33,20 @@ pub struct BackupSource {
     pub is_partial: bool,
     /// The bcrypt hash that etcd gets for the user root. Our own restores ignore it.
     pub root_hash_for_etcd: Option<String>,
+}
+
+impl Store {
+    /// The store as of its last flush, for backups.
+    pub fn backup_source(&self) -> io::Result<BackupSource> {
+        self.inner.shared.check()?;
+        Ok(BackupSource {
+            view: self.inner.shared.state.read().view.clone(),
+            read_ahead: self.inner.shared.read_ahead.clone(),
+            is_possibly_stale: false,
+            is_partial: false,
+            root_hash_for_etcd: None,
+        })
+    }
 }
 
 /// A consistent image of the store, which is made part by part.

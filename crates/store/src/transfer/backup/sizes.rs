@@ -2,20 +2,18 @@
 
 use std::io;
 
-use bellwether_bolt::Leaves;
 use prost::encoding::{decode_varint, encode_varint};
 
 use super::{put_key, record};
-use crate::compression::StoredRow;
-use crate::database::View;
-use crate::row::RowId;
-use crate::rows;
+use crate::database::{StoredRow, View, all_rows};
+use crate::model::RowId;
+use bellwether_bolt::Leaves;
 
 /// Plans the pages of all rows. They are read in the order of the file, and about five bytes of each are kept until
 /// their own order is restored.
 pub(super) fn measure(view: &View) -> io::Result<Leaves> {
     let (mut runs, mut packed) = (Vec::new(), Vec::new());
-    rows::scan_after(view, 0, &mut |run| {
+    all_rows::scan_after(view, 0, &mut |run| {
         let mut first = None;
         packed.clear();
         for (id, stored) in run {

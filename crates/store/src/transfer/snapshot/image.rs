@@ -6,12 +6,11 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use prost::Message;
 
-use crate::database::{ResponsesRange, View, redb_error};
-use crate::frame::{self, Footer, Kind};
-use crate::pages::ReadAhead;
-use crate::rows::AllRows;
-use crate::times;
-use crate::types::{AppliedState, Lease};
+use crate::Store;
+use crate::database::{AllRows, ReadAhead, ResponsesRange, View, redb_error};
+use crate::model::frame::{self, Footer, Kind};
+use crate::model::{AppliedState, Lease};
+use crate::state::times;
 use bellwether_base::env::planted::{Bug, is_planted};
 
 /// The size of a complete part, in raw bytes. A part is large enough to compress well, and small
@@ -42,6 +41,16 @@ enum Stage {
     /// The leases and the responses, if there are any, and then the rows.
     Parts,
     Done,
+}
+
+impl Store {
+    /// The store as of its last flush. Call [`Store::flush`] first to include all changes.
+    pub fn image(&self) -> io::Result<SnapshotImage> {
+        let shared = &self.inner.shared;
+        shared.check()?;
+        let view = shared.state.read().view.clone();
+        SnapshotImage::new(view, shared.read_ahead.clone())
+    }
 }
 
 impl SnapshotImage {

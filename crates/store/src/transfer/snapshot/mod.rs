@@ -20,5 +20,5 @@ mod image;
 mod receive;
 
 pub use image::SnapshotImage;
-pub(super) use receive::remove_leftovers;
+pub(crate) use receive::remove_leftovers;
 pub use receive::{ReceivedSnapshot, SnapshotWriter};

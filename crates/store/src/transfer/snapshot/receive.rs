@@ -6,18 +6,14 @@ use std::sync::Arc;
 use prost::Message;
 use rand::Rng as _;
 
-use crate::backend::CorruptionFlag;
-use crate::compression;
-use crate::database::{Database, NEW_STATE_FILE, invalid};
-use crate::frame::{self, Footer, Kind};
-use crate::idempotency::ResponseHeader;
-use crate::meta::Meta;
-use crate::part::{BulkLoader, Part};
-use crate::row::{RowId, RowRef};
-use crate::times;
-use crate::types::{AppliedState, Lease};
+use crate::Store;
+use crate::database::{BulkLoader, CorruptionFlag, Database, Meta, NEW_STATE_FILE, Part, compression};
+use crate::model::frame::{self, Footer, Kind};
+use crate::model::{AppliedState, Lease, ResponseHeader, RowId, RowRef};
+use crate::state::times;
 use bellwether_base::env::random::rng;
 use bellwether_base::env::{Disk, File};
+use bellwether_base::error::invalid;
 use bellwether_base::free_space;
 
 /// The file for the received bytes. A restart removes it, and the snapshot is sent again.
@@ -38,6 +34,15 @@ pub struct SnapshotWriter {
     /// For the new database.
     recent_bytes: u64,
     corruption: CorruptionFlag,
+}
+
+impl Store {
+    pub fn receive(&self) -> io::Result<SnapshotWriter> {
+        let shared = &self.inner.shared;
+        shared.check()?;
+        let recent_bytes = shared.state.read().view.recent.capacity();
+        SnapshotWriter::new(shared.disk.clone(), recent_bytes, shared.corruption.clone())
+    }
 }
 
 impl SnapshotWriter {
@@ -158,7 +163,7 @@ impl SnapshotWriter {
     }
 }
 
-/// The complete database of a snapshot, ready for [`Store::install`](super::super::Store::install).
+/// The complete database of a snapshot, ready for [`Store::install`].
 pub struct ReceivedSnapshot {
     pub applied: AppliedState,
     database: Database,
