@@ -29,9 +29,11 @@ impl Store {
         if self.auth_enabled() { self.inner.shared.state.read().authorize(command) } else { Ok(()) }
     }
 
-    /// Explains a denial by [`Store::authorize`].
+    /// Explains a denial by [`Store::authorize`]: the first missing permission, as [`Access::describe`] names it.
     pub fn missing_permission(&self, command: &Command) -> Option<String> {
-        self.inner.shared.state.read().missing_permission(command)
+        let state = self.inner.shared.state.read();
+        let permissions = state.applied.users.permissions_of(command.caller.as_ref().into()).ok()??;
+        state.require_all(permissions, command).err()
     }
 }
 
@@ -44,13 +46,6 @@ impl StoreState {
             }
             None => Ok(()),
         }
-    }
-
-    /// The first permission that the command's caller lacks, as [`Access::describe`] names it.
-    pub(crate) fn missing_permission(&self, command: &Command) -> Option<MissingPermission> {
-        let permissions =
-            self.applied.users.permissions_of(Principal::from(command.caller.as_ref())).ok()??;
-        self.require_all(permissions, command).err()
     }
 
     fn require_all(&self, permissions: &UserPermissions, command: &Command) -> Result<(), MissingPermission> {

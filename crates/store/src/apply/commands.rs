@@ -6,6 +6,7 @@ use std::ops::{Deref, DerefMut};
 use bytes::Bytes;
 use parking_lot::RwLockWriteGuard;
 
+use crate::Store;
 use crate::index::{Latest, value_len};
 use crate::model::{
     AlarmSet, Deleted, Granted, Incremented, Key, KeyRange, KeyValue, Lease, PutDone, RangeQuery, Reply, Row,
@@ -341,19 +342,6 @@ impl<'a> Applier<'a> {
         Ok(previous)
     }
 
-    fn txn(&mut self, txn: &Txn, builder: &mut RevisionBuilder) -> io::Result<Reply> {
-        let plan = match self.plan(txn)? {
-            Ok(plan) => plan,
-            Err(why) => return Ok(Reply::Refused { why }),
-        };
-
-        // Nothing is rolled back, so every operation is checked before the first one is executed.
-        match self.refusal(&plan) {
-            Some(why) => Ok(Reply::Refused { why }),
-            None => self.execute(&plan, builder),
-        }
-    }
-
     fn grant(&mut self, grant: &LeaseGrant) -> Reply {
         if grant.id == 0 || self.leases.get(grant.id).is_some() {
             return Reply::Refused { why: Refusal::LeaseExists };
@@ -434,16 +422,19 @@ impl<'a> Applier<'a> {
 /// An entry with more rows than this is slow: it takes more than a millisecond to apply.
 const LONG_ROWS: usize = if cfg!(test) { 8 } else { 512 };
 
-impl StoreState {
-    /// Whether the batch is slow to apply, estimated from the number of rows that its commands read or change. A
-    /// command on a single key counts as 0, because the number of commands in a batch has its own
-    /// limit.
-    pub(crate) fn is_long(&self, batch: &CommandBatch) -> bool {
+impl Store {
+    /// Whether [`Store::apply`] would block the calling thread for too long. If so, apply the entry
+    /// on a worker. Readers can continue during the work.
+    pub fn is_long(&self, batch: &CommandBatch) -> bool {
+        let state = self.inner.shared.state.read();
         let written = BatchWrites::by(batch);
-        batch.commands.iter().map(|command| self.rows_of(command, &written)).sum::<usize>() > LONG_ROWS
+        batch.commands.iter().map(|command| state.rows_of(command, &written)).sum::<usize>() > LONG_ROWS
     }
+}
 
-    /// The number of rows that the command reads or changes, not counting operations on a single key.
+impl StoreState {
+    /// The number of rows that the command reads or changes. Operations on a single key count as 0, because the
+    /// number of commands in a batch has its own limit.
     fn rows_of(&self, command: &Command, written: &BatchWrites<'_>) -> usize {
         match &command.op {
             Some(Op::Delete(delete)) => self.rows_in(&delete.key, &delete.range_end),

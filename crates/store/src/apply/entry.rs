@@ -32,12 +32,6 @@ impl Store {
         })
     }
 
-    /// Whether [`Store::apply`] would block the calling thread for too long. If so, apply the entry
-    /// on a worker. Readers can continue during the work.
-    pub fn is_long(&self, batch: &CommandBatch) -> bool {
-        self.inner.shared.state.read().is_long(batch)
-    }
-
     pub fn apply_blank(&self, at: LogId) -> io::Result<()> {
         self.apply_entry(at, true, |_| Ok(()))
     }

@@ -52,9 +52,17 @@ impl StoreState {
 }
 
 impl Applier<'_> {
-    /// Chooses the branches on the current state.
-    pub(crate) fn plan<'a>(&mut self, txn: &'a Txn) -> io::Result<Result<Plan<'a>, Refusal>> {
-        Plan::new(txn, &mut |compare| self.holds(compare))
+    pub(super) fn txn(&mut self, txn: &Txn, builder: &mut RevisionBuilder) -> io::Result<Reply> {
+        let plan = match Plan::new(txn, &mut |compare| self.holds(compare))? {
+            Ok(plan) => plan,
+            Err(why) => return Ok(Reply::Refused { why }),
+        };
+
+        // Nothing is rolled back, so every operation is checked before the first one is executed.
+        match self.refusal(&plan) {
+            Some(why) => Ok(Reply::Refused { why }),
+            None => self.execute(&plan, builder),
+        }
     }
 
     fn holds(&mut self, compare: &Compare) -> io::Result<bool> {

@@ -54,7 +54,8 @@ impl Store {
     /// Reads all rows of a range at once, for short ranges. Use [`Store::begin_range`] for ranges
     /// that may be long.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeResult, ReadError> {
-        self.begin_range(query.clone())?.collect_at_once()
+        let waited = || Err(ReadError::Failed("an unpaced read did not complete immediately".to_owned()));
+        self.begin_range(query.clone())?.collect(&Unpaced).now_or_never().unwrap_or_else(waited)
     }
 
     /// Begins to read a range at one revision. The caller reads the rows in steps.
@@ -62,36 +63,34 @@ impl Store {
         let shared = &self.inner.shared;
         let state = shared.state.read();
         let at = state.readable(query.at)?;
-        Ok(shared.begin_range_at(&state, query, at))
+        Ok(RangeRead::new(shared, &state, query, at))
     }
 }
 
-impl SharedStore {
+impl RangeRead {
     /// Begins a query at revision `at`, which must be readable.
-    pub(crate) fn begin_range_at(
-        self: &Arc<Self>,
+    pub(super) fn new(
+        shared: &Arc<SharedStore>,
         state: &StoreState,
         query: RangeQuery,
         at: Revision,
-    ) -> RangeRead {
+    ) -> Self {
         let is_one = matches!(query.range, KeyRange::One(_));
         let mut scan = Scan::new(state, query, at);
-        let pin = (!is_one).then(|| Arc::new(Pin::new(self, at)));
+        let pin = (!is_one).then(|| Arc::new(Pin::new(shared, at)));
         scan.search_index(state);
-        RangeRead {
-            shared: self.clone(),
+        Self {
+            shared: shared.clone(),
             scan,
             revision: state.visible,
             first_view: Some(state.view.clone()),
             pin,
             gives_way: false,
-            installs: self.installs.load(Ordering::Acquire),
+            installs: shared.installs.load(Ordering::Acquire),
             _guard: None,
         }
     }
-}
 
-impl RangeRead {
     /// Keeps `guard` until this read is dropped, so that its owner learns when the read has ended.
     #[must_use]
     pub fn holding(mut self, guard: Box<dyn Send + Sync>) -> Self {
@@ -184,11 +183,5 @@ impl RangeRead {
         }
         let (count, more) = self.summary();
         Ok(RangeResult { kvs, count, more, revision: self.revision })
-    }
-
-    /// Takes all steps at once. Only for tests, and for queries that are known to be short.
-    pub(crate) fn collect_at_once(self) -> Result<RangeResult, ReadError> {
-        let waited = || Err(ReadError::Failed("an unpaced read did not complete immediately".to_owned()));
-        self.collect(&Unpaced).now_or_never().unwrap_or_else(waited)
     }
 }

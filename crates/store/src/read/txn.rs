@@ -74,7 +74,7 @@ impl<P: Pace> TxnRead<'_, P> {
         if at < state.compacted && !is_pinned {
             return Err(ReadError::Compacted { oldest: state.compacted });
         }
-        Ok(self.shared.begin_range_at(&state, query, at))
+        Ok(RangeRead::new(self.shared, &state, query, at))
     }
 
     /// Evaluates all comparisons, including those in branches that will not be chosen.

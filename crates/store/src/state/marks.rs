@@ -6,6 +6,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::tail::TailEntry;
+use crate::Store;
 use crate::database::View;
 use bellwether_base::types::{LogId, MemberId};
 
@@ -34,17 +35,20 @@ impl MarkedState {
 pub(crate) struct Marks(Mutex<Option<mpsc::Sender<MarkedState>>>);
 
 impl Marks {
-    /// Returns a receiver for all later marked states. Earlier receivers get none.
-    pub(crate) fn follow(&self) -> mpsc::Receiver<MarkedState> {
-        let (sender, receiver) = mpsc::channel(WAITING_MARKS);
-        *self.0.lock() = Some(sender);
-        receiver
-    }
-
     pub(crate) fn publish(&self, marked: MarkedState) {
         let sender = self.0.lock().clone();
         // If no task compares states, or it is still busy, the state is dropped. The next mark will
         // be enough.
         let _ = sender.map(|sender| sender.try_send(marked));
+    }
+}
+
+impl Store {
+    /// Returns the database's state at each mark that is applied from now on. Marks are skipped while
+    /// the receiver is busy. Only the last caller of this function receives states.
+    pub fn follow_marks(&self) -> mpsc::Receiver<MarkedState> {
+        let (sender, receiver) = mpsc::channel(WAITING_MARKS);
+        *self.inner.shared.marks.0.lock() = Some(sender);
+        receiver
     }
 }

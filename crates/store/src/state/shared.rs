@@ -133,7 +133,7 @@ pub(crate) struct SharedStore {
     failed: OnceLock<(io::ErrorKind, String)>,
     pub corruption: CorruptionFlag,
     /// The log's durable index plus one, or 0 if nothing is durable.
-    log_durable_end: AtomicU64,
+    pub log_durable_end: AtomicU64,
     pub schedule: Schedule,
     /// [`Tail::backlog_bytes`]. Writers check the size before each write, and need no lock for that.
     pub tail_bytes: AtomicU64,
@@ -199,10 +199,6 @@ impl SharedStore {
             tracing::error!(%error, "the store failed and accepts no more entries");
         }
         self.check().err().unwrap_or(error)
-    }
-
-    pub(crate) fn set_log_durable(&self, index: LogIndex) {
-        self.log_durable_end.store(index.saturating_add(1), Ordering::Release);
     }
 
     /// The last log entry that the database may hold.

@@ -16,12 +16,11 @@ use std::io;
 use std::sync::Arc;
 
 use prost::Message;
-use tokio::sync::mpsc;
 
 use crate::Store;
 use crate::database::{ResponsesRange, RowsRange, StoredRow, View, redb_error};
 use crate::model::{AppliedMembership, AppliedState, HEAD_BYTES, Lease, ReadError, RowId};
-use crate::state::MarkedState;
+use crate::state::{MarkedState, TailEntry};
 use bellwether_base::types::{LogId, Revision};
 
 pub type StateHash = [u8; 32];
@@ -34,6 +33,15 @@ pub const STATE_HASH_FORMAT: u32 = 3;
 /// of work.
 const STEP_ROWS: usize = 1_000;
 const STEP_BYTES: usize = 1024 * 1024;
+
+/// A hash of the keys as they were at one revision. The hash is the same on all replicas, and a
+/// compaction does not change it.
+pub struct KeysHash {
+    pub hash: StateHash,
+    pub revision: Revision,
+    /// The last compaction before that revision, or `None` if there was none.
+    pub compacted: Option<Revision>,
+}
 
 impl Store {
     /// The hash of the whole state, without logically compacted rows. Reads every row.
@@ -63,30 +71,10 @@ impl Store {
                 pass.response(response);
             }
         }
-        let mut encoded = Vec::new();
-        for (id, row) in tail.iter().flat_map(|entry| &entry.rows).rev() {
-            encoded.clear();
-            row.as_ref().encode(&mut encoded);
-            pass.row(*id, &encoded)?;
-        }
-        for entry in view.all_rows()?.rev() {
-            let (id, encoded) = entry.map_err(redb_error)?;
-            pass.row(RowId::from_key(id.value()), encoded.value())?;
-        }
+        pass.rows_upto(Revision::MAX, &tail, &view)?;
         Ok((applied, pass.hasher.finalize().into()))
     }
-}
 
-/// A hash of the keys as they were at one revision. The hash is the same on all replicas, and a
-/// compaction does not change it.
-pub struct KeysHash {
-    pub hash: StateHash,
-    pub revision: Revision,
-    /// The last compaction before that revision, or `None` if there was none.
-    pub compacted: Option<Revision>,
-}
-
-impl Store {
     /// The hash of the keys and their history up to `at`, without leases and membership. Reads
     /// every row.
     pub fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash, ReadError> {
@@ -101,26 +89,9 @@ impl Store {
                 if at == Some(state.compacted) { state.compacted_before } else { state.compacted };
             (pass, state.tail.entries(), state.view.clone(), upto, compacted)
         };
-        let mut encoded = Vec::new();
-        for (id, row) in tail.iter().flat_map(|entry| &entry.rows).rev() {
-            if id.revision <= upto {
-                encoded.clear();
-                row.as_ref().encode(&mut encoded);
-                pass.row(*id, &encoded)?;
-            }
-        }
-        for entry in view.rows_between(RowId::default(), RowId::last_of(upto))?.rev() {
-            let (id, encoded) = entry.map_err(redb_error)?;
-            pass.row(RowId::from_key(id.value()), encoded.value())?;
-        }
+        pass.rows_upto(upto, &tail, &view)?;
         let compacted = Some(compacted).filter(|revision| *revision > 0);
         Ok(KeysHash { hash: pass.hasher.finalize().into(), revision: upto, compacted })
-    }
-
-    /// Returns the database's state at each mark that is applied from now on. Marks are skipped while
-    /// the receiver is busy. Only the last caller of this function receives states.
-    pub fn follow_marks(&self) -> mpsc::Receiver<MarkedState> {
-        self.inner.shared.marks.follow()
     }
 }
 
@@ -213,6 +184,23 @@ impl HashPass {
     /// responses has no members that predate them.
     fn response(&mut self, stored: &[u8]) {
         self.hasher.update(&stored[..stored.len().min(HEAD_BYTES)]);
+    }
+
+    /// Hashes the rows of the tail and of the database, up to revision `upto`.
+    fn rows_upto(&mut self, upto: Revision, tail: &[Arc<TailEntry>], view: &View) -> io::Result<()> {
+        let mut encoded = Vec::new();
+        for (id, row) in tail.iter().flat_map(|entry| &entry.rows).rev() {
+            if id.revision <= upto {
+                encoded.clear();
+                row.as_ref().encode(&mut encoded);
+                self.row(*id, &encoded)?;
+            }
+        }
+        for entry in view.rows_between(RowId::default(), RowId::last_of(upto))?.rev() {
+            let (id, encoded) = entry.map_err(redb_error)?;
+            self.row(RowId::from_key(id.value()), encoded.value())?;
+        }
+        Ok(())
     }
 
     /// Hashes a row, which may be compressed. Returns the number of bytes processed.

@@ -1,6 +1,7 @@
 //! The jobs of the worker, and the methods of [`Store`] that ask for them.
 
 use std::io;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
@@ -33,7 +34,7 @@ impl Store {
     /// Tells the store how far the log is durable. No later entry may reach the database. `index` can
     /// go back when the log is truncated.
     pub fn log_is_durable_upto(&self, index: LogIndex) {
-        self.inner.shared.set_log_durable(index);
+        self.inner.shared.log_durable_end.store(index.saturating_add(1), Ordering::Release);
     }
 
     /// Writes everything that is applied, and durable in the log, to the database on disk.

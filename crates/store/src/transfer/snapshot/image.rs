@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use prost::Message;
 
 use crate::Store;
-use crate::database::{AllRows, ReadAhead, ResponsesRange, View, redb_error};
+use crate::database::{AllRows, ResponsesRange, View, redb_error};
 use crate::model::frame::{self, Footer, Kind};
 use crate::model::{AppliedState, Lease};
 use crate::state::times;
@@ -49,20 +49,14 @@ impl Store {
         let shared = &self.inner.shared;
         shared.check()?;
         let view = shared.state.read().view.clone();
-        SnapshotImage::new(view, shared.read_ahead.clone())
-    }
-}
-
-impl SnapshotImage {
-    pub(crate) fn new(view: Arc<View>, read_ahead: Arc<ReadAhead>) -> io::Result<Self> {
-        Ok(Self {
+        Ok(SnapshotImage {
             applied: view.meta.applied(),
             stage: Stage::Header,
             leases: view.all_leases()?.into_iter(),
             lease_count: 0,
             responses: view.responses_from(0)?,
             response_count: 0,
-            rows: AllRows::of(view.clone(), read_ahead),
+            rows: AllRows::of(view.clone(), shared.read_ahead.clone()),
             row_count: 0,
             row_bytes: 0,
             chunk_bytes: 0,
@@ -70,7 +64,9 @@ impl SnapshotImage {
             view,
         })
     }
+}
 
+impl SnapshotImage {
     /// The applied state that the image contains.
     pub fn applied(&self) -> &AppliedState {
         &self.applied
