@@ -187,8 +187,8 @@ impl Flusher {
     fn flush_batch(&mut self) -> io::Result<bool> {
         let (entries, meta) = self.next_batch();
         let bytes = entries.iter().map(|entry| entry.bytes).sum();
-        let has_more = self.commit(entries, meta)?;
-        self.pace_rebuild(bytes).map(|()| has_more)
+        let stopped_at_mark = self.commit(entries, meta)?;
+        self.pace_rebuild(bytes).map(|()| stopped_at_mark || bytes >= FLUSH_EARLY_BYTES)
     }
 
     /// How far a sweep may go in the next transaction, or `None` if it must not take a step.
@@ -201,7 +201,7 @@ impl Flusher {
         self.shared.sweep_goal(meta).filter(|_| may_sweep && is_affordable())
     }
 
-    /// Runs one transaction with these entries and one step of a sweep. See [`Flusher::flush_batch`] for the result.
+    /// Runs one transaction with these entries and one step of a sweep. Returns true if it ends at a mark.
     fn commit(&mut self, entries: Vec<Arc<TailEntry>>, mut meta: Meta) -> io::Result<bool> {
         let started = Instant::now();
         let goal = self.sweep_goal(&meta);
@@ -240,7 +240,6 @@ impl Flusher {
             };
             Ok((meta, swept))
         })?;
-        let is_full = entries.iter().map(|entry| entry.bytes).sum::<u64>() >= FLUSH_EARLY_BYTES;
         let rows = entries.iter().map(|entry| entry.rows.len() as u64).sum::<u64>();
         self.flushed_rows += rows;
         self.new_rows += rows;
@@ -253,7 +252,7 @@ impl Flusher {
         self.shared.metrics.store_flush_seconds.observe(started.elapsed().as_secs_f64());
         let stopped_at_mark = marked.is_some();
         marked.into_iter().for_each(|marked| self.shared.marks.publish(marked));
-        Ok(stopped_at_mark || is_full)
+        Ok(stopped_at_mark)
     }
 
     /// Removes the checkpoint once more rows are swept than remain. A boot reads a checkpoint into memory before it can
