@@ -39,7 +39,7 @@ impl Store {
 
 impl StoreState {
     /// Whether the command's caller has all permissions that the command needs.
-    pub(crate) fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
+    pub(super) fn authorize(&self, command: &Command) -> Result<(), Unauthorized> {
         match self.applied.users.permissions_of(Principal::from(command.caller.as_ref()))? {
             Some(permissions) => {
                 self.require_all(permissions, command).map_err(|_| Unauthorized::PermissionDenied)

@@ -49,13 +49,13 @@ impl DerefMut for Applier<'_> {
 }
 
 impl<'a> Applier<'a> {
-    pub(crate) fn new(state: RwLockWriteGuard<'a, StoreState>) -> Self {
+    pub(super) fn new(state: RwLockWriteGuard<'a, StoreState>) -> Self {
         Self { state, rows: 0 }
     }
 
     /// Counts `rows` that were read or changed. After enough rows, waiting readers get the lock for
     /// a moment.
-    pub(crate) fn count_and_yield(&mut self, rows: usize) {
+    pub(super) fn count_and_yield(&mut self, rows: usize) {
         self.rows += rows;
         if self.rows >= ROWS_PER_LOCK {
             self.rows = 0;
@@ -63,7 +63,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    pub(crate) fn apply_batch(&mut self, batch: &CommandBatch) -> io::Result<Vec<Reply>> {
+    pub(super) fn apply_batch(&mut self, batch: &CommandBatch) -> io::Result<Vec<Reply>> {
         self.applied.format = self.applied.format.max(batch.format);
         self.leases.advance_clock(batch.lease_clock_ms);
         self.tail.begin_entry(batch.commands.len());
@@ -121,7 +121,7 @@ impl<'a> Applier<'a> {
     }
 
     /// Executes a command that has passed the checks for permissions and alarms.
-    pub(crate) fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
+    pub(super) fn execute_command(&mut self, command: &Command) -> io::Result<Reply> {
         let condition = command.precondition.as_ref();
         let builder = &mut RevisionBuilder::after(self.revision, self.applied.author_of_command(command));
         match &command.op {
@@ -171,7 +171,7 @@ impl<'a> Applier<'a> {
         }
     }
 
-    pub(crate) fn put(
+    pub(super) fn put(
         &mut self,
         put: &Put,
         condition: Option<&Precondition>,
@@ -277,7 +277,7 @@ impl<'a> Applier<'a> {
         }))
     }
 
-    pub(crate) fn delete_range(
+    pub(super) fn delete_range(
         &mut self,
         delete: &Delete,
         builder: &mut RevisionBuilder,
@@ -470,13 +470,13 @@ impl StoreState {
         compares.chain(operations).sum()
     }
 
-    pub(crate) fn lacks_lease(&self, put: &Put) -> Option<Refusal> {
+    pub(super) fn lacks_lease(&self, put: &Put) -> Option<Refusal> {
         let lacks = put.lease != 0 && self.leases.get(put.lease).is_none();
         lacks.then_some(Refusal::LeaseNotFound)
     }
 
     /// Refuses a put that keeps the value or the lease of a key that does not exist.
-    pub(crate) fn lacks_kept_key(&self, put: &Put) -> Option<Refusal> {
+    pub(super) fn lacks_kept_key(&self, put: &Put) -> Option<Refusal> {
         let keeps = put.ignore_value || put.ignore_lease;
         (keeps && self.index.latest(&put.key).is_none()).then_some(Refusal::KeyNotFound)
     }

@@ -31,7 +31,7 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = if cfg!(test) { 200 } else { 4096 }
 
 impl Applier<'_> {
     /// The response to a command whose key is known, or `None` if the command must be executed.
-    pub(crate) fn cached_reply(&self, idempotency: &Idempotency) -> io::Result<Option<Reply>> {
+    pub(super) fn cached_reply(&self, idempotency: &Idempotency) -> io::Result<Option<Reply>> {
         let Some((key, command)) = digests(idempotency) else {
             return Ok(Some(Reply::Refused {
                 why: Refusal::Invalid("the idempotency key is malformed".into()),
@@ -54,7 +54,7 @@ impl Applier<'_> {
     }
 
     /// Executes a command whose key is not known, and remembers the response.
-    pub(crate) fn execute_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
+    pub(super) fn execute_once(&mut self, idempotency: &Idempotency, command: &Command) -> io::Result<Reply> {
         // Every replica stores the whole response, not only the one that gives it to the client.
         let needs_replies = std::mem::replace(&mut self.needs_replies, true);
         let reply = self.execute_command(command)?;

@@ -81,7 +81,7 @@ impl Applier<'_> {
     }
 
     /// The reason why the plan is impossible, from the first operation that is.
-    pub(crate) fn refusal(&self, plan: &Plan<'_>) -> Option<Refusal> {
+    fn refusal(&self, plan: &Plan<'_>) -> Option<Refusal> {
         plan.operations.iter().find_map(|operation| match operation {
             PlannedOperation::Range(query) => {
                 let unreadable = self.check_readable(query.at, self.revision).err();
@@ -94,7 +94,7 @@ impl Applier<'_> {
     }
 
     /// Executes a plan for which [`Applier::refusal`] found no reason.
-    pub(crate) fn execute(&mut self, plan: &Plan<'_>, builder: &mut RevisionBuilder) -> io::Result<Reply> {
+    fn execute(&mut self, plan: &Plan<'_>, builder: &mut RevisionBuilder) -> io::Result<Reply> {
         let mut replies = Vec::new();
         for operation in &plan.operations {
             let reply = match operation {

@@ -79,7 +79,7 @@ impl StoreState {
     }
 
     /// Loads the state from `keys`, which has the rows up to revision `upto`, and from the later rows.
-    pub(crate) fn continued(
+    pub(super) fn continued(
         view: Arc<View>,
         mut keys: LoadedKeys,
         upto: Revision,

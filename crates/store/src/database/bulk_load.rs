@@ -31,7 +31,7 @@ impl Part {
         self.bytes.len()
     }
 
-    pub(crate) fn rows(&self) -> impl Iterator<Item = (RowId, &[u8])> {
+    pub(super) fn rows(&self) -> impl Iterator<Item = (RowId, &[u8])> {
         let mut start = 0;
         self.ends.iter().map(move |(id, end)| (*id, &self.bytes[std::mem::replace(&mut start, *end)..*end]))
     }

@@ -132,7 +132,7 @@ pub(super) struct RowCompressor {
 
 impl RowCompressor {
     /// The form in which the database keeps `row`. That is `row` itself, unless compression saves enough space.
-    pub(crate) fn compress<'a>(&'a mut self, row: &'a [u8]) -> io::Result<&'a [u8]> {
+    pub(super) fn compress<'a>(&'a mut self, row: &'a [u8]) -> io::Result<&'a [u8]> {
         if row.len() < MIN_VALUE_BYTES {
             return Ok(row);
         }

@@ -35,7 +35,7 @@ impl Weighter<RowId, Bytes> for Size {
 impl RowCache {
     /// Makes a cache of at most `bytes` bytes. The cache takes no memory until a row is read from
     /// the database.
-    pub(crate) fn new(bytes: u64) -> Self {
+    pub(super) fn new(bytes: u64) -> Self {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes)
             .estimated_items_capacity((bytes / TYPICAL_ROW_BYTES) as usize)
@@ -51,7 +51,7 @@ impl RowCache {
         self.0.lock().capacity()
     }
 
-    pub(crate) fn get(&self, id: RowId) -> Option<Bytes> {
+    pub(super) fn get(&self, id: RowId) -> Option<Bytes> {
         self.0.lock().get(&id).cloned()
     }
 
@@ -65,12 +65,12 @@ impl RowCache {
     }
 
     /// Adds a row. Other rows may have to leave the cache.
-    pub(crate) fn add(&self, id: RowId, row: Bytes) {
+    pub(super) fn add(&self, id: RowId, row: Bytes) {
         self.0.lock().insert(id, row);
     }
 
     /// Removes a row that was corrupted by fault injection.
-    pub(crate) fn remove(&self, id: RowId) {
+    pub(super) fn remove(&self, id: RowId) {
         self.0.lock().remove(&id);
     }
 }

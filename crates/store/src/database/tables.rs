@@ -458,7 +458,7 @@ impl View {
     }
 
     /// See [`Table::open`]. The view must outlive the table.
-    pub(crate) fn table_of_rows(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> io::Result<Table> {
+    pub(super) fn table_of_rows(&self, is_wanted: &dyn Fn(&[u8]) -> bool) -> io::Result<Table> {
         Table::open(self.file.unverified(), &self.header, ROWS.name(), is_wanted)
     }
 

@@ -74,12 +74,12 @@ impl VerifiedFile {
 
     /// The file for a reader that verifies its pages itself. That one may also read free pages, even while redb writes
     /// them, which would leave a wrong checksum here.
-    pub(crate) fn unverified(&self) -> Arc<dyn File> {
+    pub(super) fn unverified(&self) -> Arc<dyn File> {
         self.file.clone()
     }
 
     /// The header as redb last wrote it, which it does when it opens the file.
-    pub(crate) fn header(&self) -> io::Result<Header> {
+    pub(super) fn header(&self) -> io::Result<Header> {
         self.header
             .lock()
             .first_chunk()
@@ -122,7 +122,7 @@ impl VerifiedFile {
     }
 
     /// Fails unless the file has the first page of redb's last write.
-    pub(crate) fn verify_newest_page(&self) -> io::Result<()> {
+    pub(super) fn verify_newest_page(&self) -> io::Result<()> {
         let _unchanging = self.header.lock();
         let page = self.newest_page.load(Ordering::Relaxed);
         // No page was written yet, its write has failed, or the file has become shorter.
@@ -134,7 +134,7 @@ impl VerifiedFile {
 
     /// Punches holes into pages that were free at the last commit. Returns false, and changes nothing, if redb has
     /// written since then, because it may have used some of them.
-    pub(crate) fn release(&self, free: &[Range<u64>]) -> io::Result<bool> {
+    pub(super) fn release(&self, free: &[Range<u64>]) -> io::Result<bool> {
         let _changing = self.header.lock();
         if self.is_ahead_of_header.load(Ordering::Relaxed) {
             return Ok(false);

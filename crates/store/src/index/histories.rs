@@ -31,7 +31,7 @@ pub(super) struct SlottedKey {
 }
 
 impl SlottedKey {
-    pub(crate) fn as_slice(&self) -> &[u8] {
+    pub(super) fn as_slice(&self) -> &[u8] {
         &self.key
     }
 }
@@ -101,17 +101,17 @@ impl Histories {
         (hash, (hash >> 32) as usize % TABLES)
     }
 
-    pub(crate) fn slot_of(&self, key: &[u8]) -> Option<Slot> {
+    pub(super) fn slot_of(&self, key: &[u8]) -> Option<Slot> {
         let (hash, table) = self.place(key);
         self.tables[table].find(hash, |slot| self.slots.get(*slot).0 == key).copied()
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<&History> {
+    pub(super) fn get(&self, key: &[u8]) -> Option<&History> {
         Some(&self[self.slot_of(key)?])
     }
 
     /// Adds a key that is not in the index.
-    pub(crate) fn insert_new(&mut self, key: Key, history: History) -> SlottedKey {
+    pub(super) fn insert_new(&mut self, key: Key, history: History) -> SlottedKey {
         let (hash, table) = self.place(&key);
         let slot = self.slots.add((key.clone(), history));
         let rehash = |slot: &Slot| self.hasher.hash_one(self.slots.get(*slot).0.as_slice());
@@ -120,7 +120,7 @@ impl Histories {
     }
 
     /// Forgets the key in this slot. Returns the key that has moved into the slot, unless it was the last one.
-    pub(crate) fn swap_remove(&mut self, slot: Slot) -> Option<&Key> {
+    pub(super) fn swap_remove(&mut self, slot: Slot) -> Option<&Key> {
         let (hash, table) = self.place(&self.slots.get(slot).0);
         let table = &mut self.tables[table];
         table.find_entry(hash, |known| *known == slot).expect("a slot is in its table").remove();
@@ -140,14 +140,14 @@ impl Histories {
     }
 
     /// All keys in the order of their slots. Each page is freed once its keys are taken.
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = (Key, History)> {
+    pub(super) fn into_entries(self) -> impl Iterator<Item = (Key, History)> {
         self.slots.pages.into_iter().flatten()
     }
 
     /// Loads the histories of some keys into the CPU's cache. The reads do not depend on each
     /// other, so the CPU waits for all of them together. Work on one key after the other
     /// would wait for each. For a million keys, this saves half of the time.
-    pub(crate) fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
+    pub(super) fn prefetch(&self, keys: impl Iterator<Item = impl AsRef<[u8]>>) {
         let touch = |key: &[u8]| {
             let (hash, table) = self.place(key);
             let found = self.tables[table].find(hash, |_| true).map(|slot| self.slots.get(*slot));
@@ -160,11 +160,11 @@ impl Histories {
 #[cfg(any(test, feature = "testing"))]
 impl Histories {
     /// The number of slots, and of entries in the hash tables.
-    pub(crate) fn counts(&self) -> (usize, usize) {
+    pub(super) fn counts(&self) -> (usize, usize) {
         (self.slots.pages.iter().map(Vec::len).sum(), self.tables.iter().map(HashTable::len).sum())
     }
 
-    pub(crate) fn allocated_bytes(&self) -> usize {
+    pub(super) fn allocated_bytes(&self) -> usize {
         let slots = self.slots.pages.iter().map(Vec::capacity).sum::<usize>();
         slots * size_of::<(Key, History)>()
             + self.tables.iter().map(HashTable::allocation_size).sum::<usize>()
@@ -190,14 +190,14 @@ impl Default for HistoriesBuilder {
 
 impl HistoriesBuilder {
     /// Adds a key that was not added before.
-    pub(crate) fn push(&mut self, key: Key, history: History) -> SlottedKey {
+    pub(super) fn push(&mut self, key: Key, history: History) -> SlottedKey {
         let (hash, table) = self.histories.place(&key);
         let slot = self.histories.slots.add((key.clone(), history));
         self.pending[table].push((hash, slot));
         SlottedKey { key, slot }
     }
 
-    pub(crate) fn build(mut self) -> Histories {
+    pub(super) fn build(mut self) -> Histories {
         for (table, pending) in self.histories.tables.iter_mut().zip(self.pending) {
             *table = HashTable::with_capacity(pending.len());
             for (hash, slot) in pending {

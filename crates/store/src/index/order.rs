@@ -146,24 +146,24 @@ impl Chunk {
 impl KeyOrder {
     /// Makes the order from all keys, which must be sorted. The flag of a key says whether the key
     /// exists now.
-    pub(crate) fn from_sorted(keys: impl IntoIterator<Item = (SlottedKey, bool)>) -> Self {
+    pub(super) fn from_sorted(keys: impl IntoIterator<Item = (SlottedKey, bool)>) -> Self {
         let mut order = Self::default();
         keys.into_iter().for_each(|(key, live)| order.push(key, live));
         order
     }
 
     /// The number of all keys, including deleted ones.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.keys
     }
 
     /// The number of keys that exist now.
-    pub(crate) fn live(&self) -> usize {
+    pub(super) fn live(&self) -> usize {
         self.chunks.iter().map(|chunk| chunk.live).sum()
     }
 
     /// Adds a key that is not in the order.
-    pub(crate) fn insert(&mut self, key: SlottedKey, live: bool) {
+    pub(super) fn insert(&mut self, key: SlottedKey, live: bool) {
         if self.chunks.is_empty() {
             return self.push(key, live);
         }
@@ -189,7 +189,7 @@ impl KeyOrder {
     }
 
     /// Records whether a key exists now. The key must be in the order.
-    pub(crate) fn set_live(&mut self, key: &[u8], live: bool) {
+    pub(super) fn set_live(&mut self, key: &[u8], live: bool) {
         let Some(place) = self.find(key) else { return };
         let chunk = &mut self.chunks[place.chunk];
         let block = &mut chunk.blocks[place.block];
@@ -200,14 +200,14 @@ impl KeyOrder {
     }
 
     /// Records the new slot of a key's history. The key must be in the order.
-    pub(crate) fn set_slot(&mut self, key: &[u8], slot: Slot) {
+    pub(super) fn set_slot(&mut self, key: &[u8], slot: Slot) {
         let place = self.find(key).expect("each history has its key in the order");
         self.block_mut(place).keys[place.slot].slot = slot;
     }
 
     /// Marks the first existing keys within the bounds as deleted, and returns them. One call takes
     /// up to `limit` keys, all from the same block. The result is empty when no key is left.
-    pub(crate) fn delete_first(
+    pub(super) fn delete_first(
         &mut self,
         (start, end): (Bound<&[u8]>, Bound<&[u8]>),
         limit: usize,
@@ -232,7 +232,7 @@ impl KeyOrder {
     }
 
     /// Removes a key.
-    pub(crate) fn remove(&mut self, key: &[u8]) {
+    pub(super) fn remove(&mut self, key: &[u8]) {
         let Some(place) = self.find(key) else { return };
         let chunk = &mut self.chunks[place.chunk];
         let block = &mut chunk.blocks[place.block];
@@ -244,7 +244,7 @@ impl KeyOrder {
     }
 
     /// The number of keys within the bounds that exist now.
-    pub(crate) fn live_between(&self, (start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> usize {
+    pub(super) fn live_between(&self, (start, end): (Bound<&[u8]>, Bound<&[u8]>)) -> usize {
         let end = match end {
             Bound::Unbounded => self.live(),
             Bound::Excluded(key) => self.live_before(self.seek(Bound::Included(key))),
@@ -254,13 +254,13 @@ impl KeyOrder {
     }
 
     /// All keys from `start` on, in order. The flag of a key says whether the key exists now.
-    pub(crate) fn from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&SlottedKey, bool)> {
+    pub(super) fn from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = (&SlottedKey, bool)> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         std::iter::from_fn(move || walk.next())
     }
 
     /// The keys from `start` on that exist now, in order. Deleted keys cost no time.
-    pub(crate) fn live_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = &SlottedKey> {
+    pub(super) fn live_from(&self, start: Bound<&[u8]>) -> impl Iterator<Item = &SlottedKey> {
         let mut walk = Walk { order: self, place: self.seek(start) };
         std::iter::from_fn(move || walk.next_live().map(|place| &self.block(place).keys[place.slot]))
     }
@@ -392,7 +392,7 @@ impl KeyOrder {
     }
 
     #[cfg(any(test, feature = "testing"))]
-    pub(crate) fn allocated_bytes(&self) -> usize {
+    pub(super) fn allocated_bytes(&self) -> usize {
         let keys = self.chunks.iter().flat_map(|chunk| &chunk.blocks).map(|block| block.keys.capacity());
         let blocks = self.chunks.iter().map(|chunk| chunk.blocks.capacity());
         keys.sum::<usize>() * size_of::<SlottedKey>() + blocks.sum::<usize>() * size_of::<Block>()

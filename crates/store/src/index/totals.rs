@@ -161,13 +161,13 @@ pub(super) struct LiveTimeline {
 impl LiveTimeline {
     const PERIODS: u64 = 4096;
 
-    pub(crate) fn over(revisions: RangeInclusive<Revision>) -> Self {
+    pub(super) fn over(revisions: RangeInclusive<Revision>) -> Self {
         let (oldest, newest) = revisions.into_inner();
         let shift = (newest.saturating_sub(oldest) / Self::PERIODS + 1).next_power_of_two().ilog2();
         Self { oldest, shift, growth: vec![0; Self::PERIODS as usize] }
     }
 
-    pub(crate) fn add(&mut self, key: &[u8], history: &History) {
+    pub(super) fn add(&mut self, key: &[u8], history: &History) {
         let (bytes, latest) = (memory_of(key).cast_signed(), history.latest());
         let mut is_live = false;
         for version in history.older().chain([Older::new(latest.id, latest.is_live())]) {
@@ -179,7 +179,7 @@ impl LiveTimeline {
         }
     }
 
-    pub(crate) fn peak(&self) -> u64 {
+    pub(super) fn peak(&self) -> u64 {
         let (mut live, mut peak) = (0, 0);
         for growth in &self.growth {
             live += growth;

@@ -86,7 +86,7 @@ impl Row {
         }
     }
 
-    pub(crate) fn to_key_value(&self, id: RowId) -> KeyValue {
+    fn to_key_value(&self, id: RowId) -> KeyValue {
         KeyValue {
             key: self.key.clone(),
             value: self.value.clone(),

@@ -27,7 +27,7 @@ impl Store {
 impl SharedStore {
     /// Reads one page of the history. `oldest` returns the revision since which the reader can have
     /// all changes.
-    pub(crate) fn history(
+    pub(super) fn history(
         &self,
         after: Revision,
         limit: PageLimit,
@@ -82,7 +82,7 @@ impl SharedStore {
 
     /// The value of each key before the revision of its change. `None` if the key did not exist, or
     /// if the old value was replaced at or before the revision that `oldest` returns.
-    pub(crate) fn replaced(
+    pub(super) fn replaced(
         &self,
         rows: &[&HistoryRow],
         oldest: impl FnOnce(&StoreState) -> Revision,

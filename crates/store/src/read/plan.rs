@@ -58,7 +58,7 @@ impl<'a> Plan<'a> {
 
     /// The reason why one of the reads is impossible, if any is. `check` checks the revision of a
     /// read.
-    pub(crate) fn refusal_of_reads(
+    pub(super) fn refusal_of_reads(
         &self,
         check: &impl Fn(Option<Revision>) -> Result<(), ReadError>,
     ) -> Option<Refusal> {

@@ -44,7 +44,7 @@ pub(super) enum RowLocation {
 }
 
 impl RowLocation {
-    pub(crate) fn at(state: &StoreState, id: RowId) -> Self {
+    pub(super) fn at(state: &StoreState, id: RowId) -> Self {
         match state.tail.get(id) {
             Some(row) => RowLocation::InTail(row.to_key_value(id)),
             None => RowLocation::InDatabase(id),
@@ -63,7 +63,7 @@ impl RowLocation {
         }
     }
 
-    pub(crate) fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
+    pub(super) fn read(self, view: &View, keys_only: bool) -> io::Result<KeyValue> {
         match self {
             _ if keys_only => Ok(self.without_value(view)?.0),
             RowLocation::InTail(kv) => Ok(kv),
@@ -74,7 +74,7 @@ impl RowLocation {
     }
 
     /// The row with an empty value, and the length of its value.
-    pub(crate) fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
+    pub(super) fn without_value(self, view: &View) -> io::Result<(KeyValue, usize)> {
         match self {
             RowLocation::InTail(mut kv) => {
                 let value = std::mem::take(&mut kv.value);
@@ -178,7 +178,7 @@ impl Scan {
     }
 
     /// A second scan that continues from the same place, or `None` if this scan sorts.
-    pub(crate) fn fork(&self) -> Option<Self> {
+    pub(super) fn fork(&self) -> Option<Self> {
         match self.stage {
             Stage::InOrder => Some(Self {
                 query: self.query.clone(),
@@ -191,7 +191,7 @@ impl Scan {
         }
     }
 
-    pub(crate) fn at(&self) -> Revision {
+    pub(super) fn at(&self) -> Revision {
         self.at
     }
 
@@ -280,7 +280,7 @@ impl Scan {
     }
 
     /// Like [`Scan::read`] for a scan that does not sort, but `take` gets the length of each value instead of the value.
-    pub(crate) fn measure(&mut self, view: &View, take: &mut dyn FnMut(KeyValue, usize)) -> io::Result<()> {
+    pub(super) fn measure(&mut self, view: &View, take: &mut dyn FnMut(KeyValue, usize)) -> io::Result<()> {
         assert!(matches!(self.stage, Stage::InOrder), "only a fork is measured");
         self.describes = true;
         while let Some(found) = self.found.pop_front() {
@@ -322,7 +322,7 @@ impl Scan {
 
     /// Returns no more rows, even if there are some. The scan only counts the remaining keys, if
     /// necessary.
-    pub(crate) fn only_count(&mut self) {
+    pub(super) fn only_count(&mut self) {
         self.cut = true;
         self.wanted = 0;
         self.found.clear();

@@ -63,16 +63,16 @@ pub(super) struct Sorter {
 
 impl Sorter {
     /// Makes a sorter that returns at most `limit` rows.
-    pub(crate) fn new(sort: Sort, limit: usize) -> Self {
+    pub(super) fn new(sort: Sort, limit: usize) -> Self {
         Self { sort, limit, added: 0, all: BinaryHeap::new(), first: BinaryHeap::new() }
     }
 
-    pub(crate) fn by(&self) -> SortBy {
+    pub(super) fn by(&self) -> SortBy {
         self.sort.by
     }
 
     /// Adds a row. `row` is the content of `found`. Returns true if the limit left out a row.
-    pub(crate) fn add(&mut self, row: &KeyValue, found: RowLocation) -> bool {
+    pub(super) fn add(&mut self, row: &KeyValue, found: RowLocation) -> bool {
         let rank = match self.sort.by {
             SortBy::Key => Rank::Number(self.added as u64),
             SortBy::Value => Rank::Value(row.value.clone()),
@@ -91,7 +91,7 @@ impl Sorter {
     }
 
     /// Returns all rows in order. The sorter is empty afterwards.
-    pub(crate) fn finish(&mut self) -> Sorted {
+    pub(super) fn finish(&mut self) -> Sorted {
         let mut rows = std::mem::take(&mut self.all);
         rows.extend(std::mem::take(&mut self.first).into_iter().map(Reverse));
         Sorted(rows)
@@ -102,18 +102,18 @@ impl Sorter {
 pub(super) struct Sorted(BinaryHeap<Reverse<Ranked>>);
 
 impl Sorted {
-    pub(crate) fn pop(&mut self) -> Option<RowLocation> {
+    pub(super) fn pop(&mut self) -> Option<RowLocation> {
         self.0.pop().map(|Reverse(ranked)| ranked.found)
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
 impl Sort {
     /// Whether this is the order of the index, so that no sorting is necessary.
-    pub(crate) fn is_by_index(self) -> bool {
+    pub(super) fn is_by_index(self) -> bool {
         self.by == SortBy::Key && !self.descending
     }
 }

@@ -121,18 +121,18 @@ impl Leases {
     }
 
     /// The leases after `after`, ordered by deadline.
-    pub(crate) fn by_deadline(&self, after: Option<(u64, i64)>) -> impl Iterator<Item = (u64, i64)> {
+    pub(super) fn by_deadline(&self, after: Option<(u64, i64)>) -> impl Iterator<Item = (u64, i64)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         self.by_deadline.range((start, Bound::Unbounded)).copied()
     }
 
     /// The implicit leases without keys that no revert needs.
-    pub(crate) fn unused(&self) -> impl Iterator<Item = i64> {
+    pub(super) fn unused(&self) -> impl Iterator<Item = i64> {
         self.unused.iter().copied()
     }
 
     #[cfg(test)]
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
+    fn iter(&self) -> impl Iterator<Item = (i64, Lease)> {
         self.by_id.iter().map(|(id, (lease, _))| (*id, *lease))
     }
 
@@ -228,7 +228,7 @@ impl Leases {
     }
 
     /// The changes that the current log entry made to the leases.
-    pub(crate) fn take_changes(&mut self) -> Vec<LeaseChange> {
+    pub(super) fn take_changes(&mut self) -> Vec<LeaseChange> {
         std::mem::take(&mut self.changes)
     }
 }

@@ -31,7 +31,7 @@ pub(crate) struct Pin {
 
 impl Pins {
     /// The revision up to which rows may be removed, if everything up to `compacted` was compacted.
-    pub(crate) fn allow(&self, compacted: Revision) -> Revision {
+    pub(super) fn allow(&self, compacted: Revision) -> Revision {
         let readers = self.readers.lock();
         let lowest = readers.first_key_value().map_or(compacted, |(at, _)| *at);
         if lowest < compacted {

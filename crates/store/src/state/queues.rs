@@ -44,7 +44,7 @@ pub(crate) struct Queues {
 
 impl Queues {
     /// Records that a key was attached to `lease`. `created` is the key's create revision.
-    pub(crate) fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
+    pub(super) fn add(&mut self, key: &[u8], lease: i64, created: Revision) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let key = Bytes::copy_from_slice(key);
         self.by_prefix.entry(key.slice(..prefix.len())).or_default().insert((created, key.clone()));
@@ -53,7 +53,7 @@ impl Queues {
     }
 
     /// Records that a key was detached from `lease`.
-    pub(crate) fn remove(&mut self, key: &[u8], lease: i64) {
+    pub(super) fn remove(&mut self, key: &[u8], lease: i64) {
         let Some(prefix) = queue_of(key, lease) else { return };
         let (key, created) = self.created.remove_entry(key).expect("it was added with this lease");
         let waiters = self.by_prefix.get_mut(prefix).expect("each waiter is in its queue");

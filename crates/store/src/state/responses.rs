@@ -116,7 +116,7 @@ impl ResponseCache {
     }
 
     /// The changes of the current log entry.
-    pub(crate) fn take_changes(&mut self) -> ResponseChanges {
+    pub(super) fn take_changes(&mut self) -> ResponseChanges {
         let added = std::mem::take(&mut self.added);
         ResponseChanges { first: self.first, next: self.next(), added }
     }

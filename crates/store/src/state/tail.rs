@@ -67,7 +67,7 @@ pub(crate) struct Tail {
 }
 
 impl Tail {
-    pub(crate) fn rows(&self) -> u64 {
+    pub(super) fn rows(&self) -> u64 {
         self.rows
     }
 
@@ -85,7 +85,7 @@ impl Tail {
     }
 
     /// The size of the changes alone. Ticks of the lease clock and renewals add nothing, however many gather.
-    pub(crate) fn change_bytes(&self) -> u64 {
+    pub(super) fn change_bytes(&self) -> u64 {
         self.bytes - self.overhead_bytes
     }
 
@@ -99,7 +99,7 @@ impl Tail {
         self.entries.is_empty()
     }
 
-    pub(crate) fn has_mark(&self) -> bool {
+    pub(super) fn has_mark(&self) -> bool {
         self.marks > 0
     }
 
@@ -135,7 +135,7 @@ impl Tail {
     }
 
     /// Ends a log entry. All rows since the previous entry belong to it, and the mark.
-    pub(crate) fn end_entry(&mut self, entry: TailEntry) {
+    pub(super) fn end_entry(&mut self, entry: TailEntry) {
         let rows = std::mem::take(&mut self.open);
         let response_bytes =
             entry.responses.added.iter().map(|(_, response)| response.len() as u64).sum::<u64>();

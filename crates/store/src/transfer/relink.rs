@@ -20,7 +20,7 @@ pub(super) struct Relinker {
 
 impl Relinker {
     /// Returns the row with `previous` set. `None` for the deletion of a key whose earlier rows are missing.
-    pub(crate) fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
+    pub(super) fn link(&mut self, id: RowId, row: Row) -> Option<Row> {
         let is_tombstone = row.version == 0;
         let Row { create_revision, version, .. } = row;
         let latest = Latest { id, create_revision, version, value_len: value_len(row.value.len()) };
@@ -43,7 +43,7 @@ impl Relinker {
     }
 
     /// The leases of the keys that exist.
-    pub(crate) fn leases(&self) -> BTreeSet<i64> {
+    pub(super) fn leases(&self) -> BTreeSet<i64> {
         self.leased.values().copied().collect()
     }
 }

@@ -62,12 +62,12 @@ pub(super) struct Rebuilder {
 }
 
 impl Rebuilder {
-    pub(crate) fn begin(old: &Database) -> io::Result<Self> {
+    pub(super) fn begin(old: &Database) -> io::Result<Self> {
         Ok(Self { database: old.create_replacement()?, next: RowId::default(), copied: RowBytes::default() })
     }
 
     /// Copies some rows. Returns true if no rows are left.
-    pub(crate) fn step(&mut self, view: &View) -> io::Result<bool> {
+    pub(super) fn step(&mut self, view: &View) -> io::Result<bool> {
         let Self { database, next, copied } = self;
         let is_whole = copy_step(view, database, next, copied)?;
         database.sync()?;
@@ -76,7 +76,7 @@ impl Rebuilder {
 
     /// Copies all rows that are left, while another thread syncs those before. Returns false if `may_go_on` has
     /// stopped it.
-    pub(crate) fn copy_all(
+    pub(super) fn copy_all(
         &mut self,
         view: &View,
         workers: &Workers,
@@ -98,7 +98,7 @@ impl Rebuilder {
 
     /// Copies the remaining rows, and replaces the old database. `view` is the newest view of the old
     /// database.
-    pub(crate) fn finish(mut self, view: &View) -> io::Result<Database> {
+    pub(super) fn finish(mut self, view: &View) -> io::Result<Database> {
         while !self.step(view)? {}
         self.database.write(|writer| {
             for (id, lease) in view.all_leases()? {

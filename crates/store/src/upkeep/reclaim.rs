@@ -33,16 +33,16 @@ pub(super) struct Reclaimable {
 
 impl Reclaimable {
     /// For a database whose past is not known.
-    pub(crate) fn unknown() -> Self {
+    pub(super) fn unknown() -> Self {
         Self { may_have_free_pages: true, removed_rows: u64::MAX, repack_from: None }
     }
 
     /// For a database that was just written in order.
-    pub(crate) fn packed() -> Self {
+    pub(super) fn packed() -> Self {
         Self { removed_rows: 0, ..Self::unknown() }
     }
 
-    pub(crate) fn note_removed(&mut self, rows: usize) {
+    pub(super) fn note_removed(&mut self, rows: usize) {
         self.may_have_free_pages |= rows > 0;
         self.removed_rows = self.removed_rows.saturating_add(rows as u64);
     }

@@ -85,7 +85,7 @@ impl Parts {
 impl Checkpoint {
     /// Makes the state of the database from this checkpoint and the later rows. Fails if the
     /// checkpoint does not belong to the database, or if the result does not match the database.
-    pub(crate) fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
+    fn catch_up(mut self, view: &Arc<View>, workers: &Workers) -> io::Result<StoreState> {
         self.check_applicable(view)?;
 
         // Remove the versions that sweeps have removed from the database since the checkpoint.

@@ -153,7 +153,7 @@ impl<'a> Pages<'a> {
     }
 
     /// Like [`Pages::tree`], for one of redb's own.
-    pub(crate) fn system_tree(&mut self, name: &str) -> io::Result<Tree> {
+    pub(super) fn system_tree(&mut self, name: &str) -> io::Result<Tree> {
         self.tree_in(self.system_catalog, name)
     }
 

@@ -22,7 +22,7 @@ pub(crate) struct UserPermissions {
 
 impl UserPermissions {
     /// `roles` are all roles, in the order of their names.
-    pub(crate) fn of(user: &User, roles: &[Role]) -> Self {
+    pub(super) fn of(user: &User, roles: &[Role]) -> Self {
         let own = user.roles.iter().filter_map(|name| roles.get(role_position(roles, name).ok()?));
         let granted: Vec<_> = own.flat_map(|role| &role.permissions).collect();
         let spans = |other: Kind| {
@@ -103,7 +103,7 @@ impl Spans {
         self.0.get(self.0.partition_point(|span| span.start <= key).checked_sub(1)?)
     }
 
-    pub(crate) fn contain(&self, key: &[u8]) -> bool {
+    pub(super) fn contain(&self, key: &[u8]) -> bool {
         self.around(key).is_some_and(|span| span.end.as_ref().is_none_or(|end| key < *end))
     }
 
@@ -122,7 +122,7 @@ impl Spans {
 
     /// Whether the range lies within a single span. An empty range is covered if its start is, as
     /// in etcd.
-    pub(crate) fn cover(&self, range: &KeyRange) -> bool {
+    pub(super) fn cover(&self, range: &KeyRange) -> bool {
         if let KeyRange::One(key) = range {
             return self.contain(key);
         }

@@ -34,7 +34,7 @@ pub(super) struct ChangeRecord {
 
 impl ChangeRecord {
     /// A record that has nothing but its author.
-    pub(crate) fn by(author: Option<Author<&str>>) -> Self {
+    fn by(author: Option<Author<&str>>) -> Self {
         match author {
             Some(Author::User(name)) => Self { user: Some(name.to_owned()), ..Self::default() },
             Some(Author::Expiry) => Self { expired: true, ..Self::default() },
@@ -43,7 +43,7 @@ impl ChangeRecord {
     }
 
     /// The row, without its `previous`.
-    pub(crate) fn into_row(self, is_tombstone: bool) -> io::Result<Row> {
+    pub(super) fn into_row(self, is_tombstone: bool) -> io::Result<Row> {
         let Self { key, create_revision, version, value, lease, user, expired, .. } = self;
         let (Ok(create_revision), Ok(version)) = (u64::try_from(create_revision), u64::try_from(version))
         else {

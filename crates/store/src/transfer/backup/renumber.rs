@@ -18,7 +18,7 @@ const FIRST: Revision = 2;
 pub(super) struct Renumbering(Vec<Revision>);
 
 impl Renumbering {
-    pub(crate) fn of<R: ReadAt>(backup: &BackupFile<R>) -> io::Result<Self> {
+    pub(super) fn of<R: ReadAt>(backup: &BackupFile<R>) -> io::Result<Self> {
         let mut revisions = BTreeSet::new();
         backup.for_each_row(&mut |id, row, _| {
             // The row that created the key may have been compacted.
@@ -28,7 +28,7 @@ impl Renumbering {
         Ok(Self(Vec::from_iter(revisions)))
     }
 
-    pub(crate) fn apply(&self, id: &mut RowId, row: &mut Row) -> io::Result<()> {
+    pub(super) fn apply(&self, id: &mut RowId, row: &mut Row) -> io::Result<()> {
         for revision in [&mut id.revision, &mut row.create_revision].into_iter().filter(|it| **it > 0) {
             let rank =
                 self.0.binary_search(revision).map_err(|_| corrupt("it has changed while it was read"))?;
@@ -37,7 +37,7 @@ impl Renumbering {
         Ok(())
     }
 
-    pub(crate) fn last(&self) -> Revision {
+    pub(super) fn last(&self) -> Revision {
         FIRST + self.0.len() as Revision - 1
     }
 }
