@@ -84,6 +84,41 @@ fn each_layer_of_http_names_only_those_below_it() {
     assert_no_violations("a layer knows what stands on it", upwards);
 }
 
+/// The folders of the store, from the lowest to the highest.
+const STORE_FOLDERS: [&str; 9] =
+    ["model", "database", "index", "state", "boot", "read", "transfer", "upkeep", "apply"];
+
+#[test]
+fn each_folder_of_the_store_names_only_those_below_it() {
+    let dir = root().join("crates/store/src");
+    let mut upwards = Vec::new();
+    for (file, text) in sources(&["crates/store/src"]) {
+        let path = file.strip_prefix(&dir).expect("below it");
+        let is_test = path.starts_with("tests") || path.ends_with("tests.rs") || path == "testing.rs";
+        if is_test || path == "lib.rs" {
+            continue;
+        }
+        let rank = STORE_FOLDERS.iter().position(|folder| path.starts_with(folder));
+        let rank = rank.unwrap_or_else(|| panic!("{} is in none of the folders", path.display()));
+
+        // The folders from `state` on add their methods to the handle.
+        let mut allowed = STORE_FOLDERS[..=rank].to_vec();
+        allowed.extend(allowed.contains(&"state").then_some("Store"));
+        let is_allowed = |rest: &str| {
+            rest.split(|it: char| !it.is_alphanumeric()).next().is_some_and(|name| allowed.contains(&name))
+        };
+        // So many steps up lead to the crate's root, which exports all folders.
+        let to_root = "super::".repeat(path.iter().count() - usize::from(path.ends_with("mod.rs")));
+        let is_above =
+            |line: &&str| line.contains(&to_root) || !line.split("crate::").skip(1).all(is_allowed);
+
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let above = code.lines().filter(|line| !line.trim_start().starts_with("//")).filter(is_above);
+        upwards.extend(above.map(|line| format!("{}: {line}", file.display())));
+    }
+    assert_no_violations("a folder knows what stands on it", upwards);
+}
+
 #[test]
 fn no_command_is_the_library_of_another() {
     let files = sources(&["src/cli"]).into_iter().filter(|(file, _)| !file.ends_with("src/cli/mod.rs"));
