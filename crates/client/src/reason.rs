@@ -25,6 +25,8 @@ pub enum Cause {
     DiskFull,
     /// The user has logged in but lacks a permission, so another login would not help.
     PermissionDenied,
+    /// The request names a revision that the store has not reached.
+    FutureRevision,
 }
 
 impl Cause {
@@ -35,7 +37,11 @@ impl Cause {
             Self::Connect(fault) if fault.is_about_certificates() => (1, Some(fault)),
             Self::Silence => (2, None),
             Self::Connect(fault) => (3, Some(fault)),
-            Self::AnotherCluster | Self::SlowRenewals | Self::DiskFull | Self::PermissionDenied => (4, None),
+            Self::AnotherCluster
+            | Self::SlowRenewals
+            | Self::DiskFull
+            | Self::PermissionDenied
+            | Self::FutureRevision => (4, None),
         }
     }
 }

@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use crate::upgrade::LogFormat;
 use crate::value::{Encoding, OCTETS};
 use crate::wire_text::{is_leaderless, is_refusal, reason_of};
-use crate::{Error, LeaseId, Value};
+use crate::{Cause, Error, LeaseId, Reason, Value};
 
 /// The value of a key on one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -187,6 +187,12 @@ pub(crate) fn classify(response: &Response<Bytes>, write: bool) -> ReplyKind {
             message: "the node does not know this request".into(),
             hint: Some("it or the leader may run an older version; upgrade all nodes first".to_owned()),
         }),
+        StatusCode::BAD_REQUEST if body.code.as_deref() == Some("future-revision") => {
+            ReplyKind::Final(Error::Invalid {
+                message: Reason::new(plain, Cause::FutureRevision),
+                hint: body.hint,
+            })
+        }
         StatusCode::CONFLICT => ReplyKind::Final(Error::Conflict { message: plain, hint: body.hint }),
         StatusCode::GONE => ReplyKind::Final(Error::Compacted { message, oldest: body.oldest_revision }),
         StatusCode::PRECONDITION_FAILED => ReplyKind::Final(Error::PreconditionFailed { message }),

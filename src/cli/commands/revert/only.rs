@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use bellwether_client::internal::{Difference, Revert, RevertAction};
-use bellwether_client::{Client, Error, Key};
+use bellwether_client::{Cause, Client, Error, Key};
 
 use super::prefix::{PartError, Parts};
 use crate::cli::connect::revisions::Revisions;
@@ -55,7 +55,7 @@ impl Undo {
 fn explain(error: Error, range: &RangeInclusive<u64>) -> PartError {
     let before = range.start() - 1;
     let hint = match &error {
-        Error::Invalid { message, .. } if message.to_lowercase().contains("future") => {
+        _ if error.cause() == Some(Cause::FutureRevision) => {
             "`bellwether history` with --prefix lists the revisions".to_owned()
         }
         Error::Compacted { .. } => format!(
