@@ -53,7 +53,9 @@ fn an_imported_file_gives_valid_values_or_is_refused() {
         if format == FileFormat::Yaml {
             drop(notes_on_yaml(text, document, |_| false));
         }
-        let read = || read_document(format, text, objects, document, &mut |_| false);
+        let read = || {
+            read_document(format, text, objects, document, &mut |_| false).map_err(|error| error.to_string())
+        };
         for entry in dumps::read(text, drop).unwrap_or_else(read).unwrap_or_default() {
             if let Value::Json(json) = entry.value {
                 assert!(serde_json::from_str::<&RawValue>(&json).is_ok(), "{}: {json}", entry.key);

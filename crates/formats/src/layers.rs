@@ -203,7 +203,12 @@ mod tests {
         for layer in all {
             for (file, folder, text) in *layer {
                 let format = FileFormat::of(file.as_ref());
-                layers.add(file, format, folder, read(format, text, Objects::Split)?)?;
+                layers.add(
+                    file,
+                    format,
+                    folder,
+                    read(format, text, Objects::Split).map_err(|error| error.to_string())?,
+                )?;
             }
             layers.end_layer()?;
         }

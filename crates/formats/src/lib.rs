@@ -33,6 +33,7 @@ mod yaml;
 mod yaml_documents;
 
 use std::borrow::Cow;
+use std::fmt::{self, Display, Formatter};
 use std::io::BufRead;
 use std::path::Path;
 
@@ -176,8 +177,34 @@ impl Objects {
     }
 }
 
-/// Reads all keys of a file. An error names the line.
-pub fn read(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, String> {
+/// The reason why a file cannot be read. It names the line.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ReadError {
+    /// The file has several documents, and none was chosen. `advice` is for a command that can choose one.
+    SeveralDocuments {
+        why: String,
+        advice: String,
+    },
+    Invalid(String),
+}
+
+impl From<String> for ReadError {
+    fn from(why: String) -> Self {
+        Self::Invalid(why)
+    }
+}
+
+impl Display for ReadError {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SeveralDocuments { why, advice } => write!(f, "{why}; {advice}"),
+            Self::Invalid(why) => f.write_str(why),
+        }
+    }
+}
+
+/// Reads all keys of a file.
+pub fn read(format: FileFormat, text: &str, objects: Objects) -> Result<Vec<Entry>, ReadError> {
     read_document(format, text, objects, None, &mut |_| false)
 }
 
@@ -188,19 +215,21 @@ pub fn read_document(
     objects: Objects,
     document: Option<usize>,
     is_value: &mut dyn FnMut(&str) -> bool,
-) -> Result<Vec<Entry>, String> {
+) -> Result<Vec<Entry>, ReadError> {
     unfinished::refuse_text(format, text)?;
     let entries = match format {
         FileFormat::Properties => properties::read(text, document),
-        FileFormat::Json => nested::read(text, &Lines::of(text), objects, is_value),
-        FileFormat::Yaml => yaml_documents::to_json(text, document)
-            .and_then(|(json, lines)| nested::read(&json, &lines, objects, is_value)),
-        FileFormat::Toml => {
-            toml::to_json(text).and_then(|(json, lines)| nested::read(&json, &lines, objects, is_value))
+        FileFormat::Json => {
+            nested::read(text, &Lines::of(text), objects, is_value).map_err(ReadError::Invalid)
         }
-        FileFormat::Env => env::read(&with_line_feeds(text)),
-        FileFormat::DockerEnv => docker::read(&with_line_feeds(text)),
-        FileFormat::Jsonl => return read_lines(text.as_bytes()).collect(),
+        FileFormat::Yaml => yaml_documents::to_json(text, document)
+            .and_then(|(json, lines)| Ok(nested::read(&json, &lines, objects, is_value)?)),
+        FileFormat::Toml => toml::to_json(text)
+            .and_then(|(json, lines)| nested::read(&json, &lines, objects, is_value))
+            .map_err(ReadError::Invalid),
+        FileFormat::Env => env::read(&with_line_feeds(text)).map_err(ReadError::Invalid),
+        FileFormat::DockerEnv => docker::read(&with_line_feeds(text)).map_err(ReadError::Invalid),
+        FileFormat::Jsonl => return read_lines(text.as_bytes()).map(|entry| Ok(entry?)).collect(),
     };
     unfinished::refuse_sops(text, entries.as_deref().ok())?;
     entries
@@ -396,7 +425,7 @@ mod tests {
             (FileFormat::Env, "A=1\nB"),
             (FileFormat::Env, "A=1\nB=\"x\nC=1"),
         ] {
-            let why = read(format, text, Objects::Split).expect_err(text);
+            let why = read(format, text, Objects::Split).expect_err(text).to_string();
             assert!(why.contains("line 2"), "{why}");
         }
     }
@@ -502,7 +531,9 @@ mod tests {
                 for (key, value) in &keys {
                     losses.check(&Key::from(key.as_str()), &Key::from(key.as_str()), value);
                 }
-                let read = decode(text.as_bytes()).and_then(|text| read(format, &text, Objects::of(is_flat)));
+                let read = decode(text.as_bytes())
+                    .map_err(ReadError::Invalid)
+                    .and_then(|text| read(format, &text, Objects::of(is_flat)));
                 let back =
                     read.map(|entries| entries.into_iter().map(|entry| (entry.key, entry.value)).collect());
                 let comes_back = back.is_ok_and(|back| is_same(&keys, &back));

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::nested::duplicate_name;
-use super::{Entry, no_such_document, typed};
+use super::{Entry, ReadError, no_such_document, typed};
 
 const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
 
@@ -37,7 +37,7 @@ fn escaped(text: &str, is_special: impl Fn(usize, char) -> bool) -> String {
 }
 
 /// `chosen` counts the documents that are not empty, from 1. Without it, the file must have only one.
-pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
+pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, ReadError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = (1..).zip(text.lines().map(|line| line.trim_start_matches(BLANKS)));
     let (mut entries, mut names) = (Vec::new(), BTreeMap::new());
@@ -62,9 +62,10 @@ pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
         if let Some(separator) = separator.take() {
             documents += 1;
             if chosen.is_none() && documents > 1 {
-                return Err(format!(
-                    "line {separator}: a second document begins; choose one with --document"
-                ));
+                return Err(ReadError::SeveralDocuments {
+                    why: format!("line {separator}: a second document begins"),
+                    advice: "choose one with --document".to_owned(),
+                });
             }
         }
         if documents != chosen.unwrap_or(1) {
@@ -74,12 +75,12 @@ pub fn read(text: &str, chosen: Option<usize>) -> Result<Vec<Entry>, String> {
         let (name, value) = split(&whole);
         let (key, value) = (unescaped(name).map_err(at_line)?, unescaped(value).map_err(at_line)?);
         if let Some(first) = names.insert(key.clone(), number) {
-            return Err(at_line(&duplicate_name(&key, first)));
+            return Err(at_line(&duplicate_name(&key, first)).into());
         }
         entries.push(Entry::new(key, typed(&value), number));
     }
     match chosen {
-        Some(number) if number > documents => Err(no_such_document(number, documents)),
+        Some(number) if number > documents => Err(no_such_document(number, documents).into()),
         _ => Ok(entries),
     }
 }
@@ -145,7 +146,7 @@ mod tests {
         let keys =
             |chosen| read("#---\na=1\n#---\n#---\nb=2\n#---\n", Some(chosen)).map(|it| it[0].key.clone());
         assert_eq!((keys(1), keys(2)), (Ok("a".to_owned()), Ok("b".to_owned())));
-        assert!(keys(3).expect_err("missing").contains("has 2"));
+        assert!(keys(3).expect_err("missing").to_string().contains("has 2"));
     }
 
     #[test]
@@ -153,7 +154,7 @@ mod tests {
         for (text, cause) in
             [("a=1\na=2", "twice"), ("a=1\n#---\nb=2", "second document"), ("\na=C:\\users", "four")]
         {
-            let why = read(text, None).expect_err(text);
+            let why = read(text, None).expect_err(text).to_string();
             assert!(why.starts_with("line 2") && why.contains(cause), "{why}");
         }
     }

@@ -107,7 +107,7 @@ mod tests {
         for text in
             ["a = 1\nb = x", "a = 1\na = 2", "a = 1\nb = 9999999999999999999999999999999999999999", &deep]
         {
-            let why = read(FileFormat::Toml, text, Objects::Split).expect_err("invalid");
+            let why = read(FileFormat::Toml, text, Objects::Split).expect_err("invalid").to_string();
             assert!(why.starts_with("line 2: "), "{why}");
         }
     }

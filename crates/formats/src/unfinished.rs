@@ -60,7 +60,7 @@ mod tests {
     #[track_caller]
     fn assert_refused(format: FileFormat, text: &str, cause: &str) {
         for objects in [Objects::Split, Objects::Whole] {
-            let why = read(format, text, objects).expect_err(text);
+            let why = read(format, text, objects).expect_err(text).to_string();
             assert!(why.contains(cause), "{format:?}: {why}");
         }
     }

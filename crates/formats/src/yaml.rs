@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     fn to_json(text: &str) -> Result<String, String> {
-        crate::yaml_documents::to_json(text, None).map(|(json, _)| json)
+        crate::yaml_documents::to_json(text, None).map(|(json, _)| json).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -9,14 +9,14 @@ use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 use serde_json::value::RawValue;
 
 use super::nested::{Lines, duplicate_name, fields_of};
-use super::{no_such_document, secrets, yaml};
+use super::{ReadError, no_such_document, secrets, yaml};
 use bellwether_base::text;
 
 /// The most text that anchors and aliases may copy. Each level of aliases can multiply the size of a file.
 const MAX_COPIED_BYTES: usize = 32 << 20;
 
 /// `chosen` counts the documents that are not empty, from 1. Without it, the file must have only one.
-pub(crate) fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), String> {
+pub(crate) fn to_json(text: &str, chosen: Option<usize>) -> Result<(String, Lines), ReadError> {
     let Converter { json, lines, .. } = convert(text, chosen)?;
     Ok((json, lines))
 }
@@ -38,17 +38,18 @@ pub fn yaml_names_without_value(text: &str) -> Vec<(usize, String)> {
     convert(text, None).map(|converter| converter.names_without_value).unwrap_or_default()
 }
 
-fn convert(text: &str, chosen: Option<usize>) -> Result<Converter, String> {
+fn convert(text: &str, chosen: Option<usize>) -> Result<Converter, ReadError> {
     let mut documents = documents_in(text)?;
     if let (None, Some(second)) = (chosen, documents.get(1)) {
-        return Err(format!(
-            "line {}: there is a second document; choose one of the {} with --document",
-            second[0].1.start.line(),
-            documents.len()
-        ));
+        return Err(ReadError::SeveralDocuments {
+            why: format!("line {}: there is a second document", second[0].1.start.line()),
+            advice: format!("choose one of the {} with --document", documents.len()),
+        });
     }
     let events = match chosen {
-        Some(number) if number > documents.len() => return Err(no_such_document(number, documents.len())),
+        Some(number) if number > documents.len() => {
+            return Err(no_such_document(number, documents.len()).into());
+        }
         Some(number) => documents.swap_remove(number - 1),
         // A file with nothing but comments has no keys.
         None if documents.is_empty() => {
@@ -305,7 +306,7 @@ impl Converter {
 #[cfg(test)]
 mod tests {
     fn to_json(text: &str, chosen: Option<usize>) -> Result<String, String> {
-        super::to_json(text, chosen).map(|(json, _)| json)
+        super::to_json(text, chosen).map(|(json, _)| json).map_err(|error| error.to_string())
     }
 
     #[test]

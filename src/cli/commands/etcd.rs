@@ -66,7 +66,8 @@ fn describe(mut settings: WrittenSettings, remarks: &[String]) -> Result<(), Fai
 
 fn read_yaml(path: &Path) -> Result<Vec<(String, String)>, String> {
     let text = std::fs::read(path).map_err(|error| format!("this file cannot be read: {error}"))?;
-    let entries = formats::read(FileFormat::Yaml, &formats::decode(&text)?, formats::Objects::Split)?;
+    let entries = formats::read(FileFormat::Yaml, &formats::decode(&text)?, formats::Objects::Split)
+        .map_err(|error| error.to_string())?;
     let field = |entry: &formats::Entry| {
         (entry.key.clone(), String::from_utf8_lossy(&entry.value.plain()).into_owned())
     };

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use bellwether_base::limits::MAX_RELEASE_KEYS;
-use bellwether_formats::{self as formats, Entry, FileFormat, Layers, Objects};
+use bellwether_formats::{self as formats, Entry, FileFormat, Layers, Objects, ReadError};
 
 use crate::cli::ui::output;
 use crate::cli::ui::secrecy::Secrecy;
@@ -141,12 +141,12 @@ impl Reader<'_> {
         if format == FileFormat::Json && formats::dumps::read(&text, drop).is_some() {
             return Err(invalid("this is a dump of another store".to_owned()).hint(NO_DUMPS));
         }
-        let entries = formats::read(format, &text, Objects::Split).map_err(|why| {
-            // Only `import` has the flag that the rest of this message names.
-            match why.split_once("; choose one") {
-                Some((why, _)) => invalid(why.to_owned()).hint("put each document in a file of its own"),
-                None => invalid(why),
+        let entries = formats::read(format, &text, Objects::Split).map_err(|error| match error {
+            // Only `import` has the flag that the advice names.
+            ReadError::SeveralDocuments { why, .. } => {
+                invalid(why).hint("put each document in a file of its own")
             }
+            ReadError::Invalid(why) => invalid(why),
         })?;
         for entry in &entries {
             entry.check_size(self.into.len() + folder.len()).map_err(|why| invalid(entry.describe(&why)))?;
