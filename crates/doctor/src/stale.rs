@@ -8,7 +8,6 @@ use crate::words;
 /// The difference between a node's `PEERS` or `BELLWETHER_JOIN` and the members.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
-#[non_exhaustive]
 pub struct StaleSettings {
     pub setting: String,
     /// If not, the node would not find its cluster with an empty directory.

@@ -45,7 +45,6 @@ impl Level {
 }
 
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Assignment {
     /// Empty if the file has none.
     pub command: Vec<OsString>,

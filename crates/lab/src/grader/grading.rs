@@ -25,7 +25,6 @@ const NO_LIMIT: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// The parts of an assignment beyond its [`Options`].
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Rules {
     /// A command that runs once in the working directory, before any node.
     pub build: Option<Vec<OsString>>,

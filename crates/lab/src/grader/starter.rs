@@ -13,7 +13,6 @@ macro_rules! starter {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-#[non_exhaustive]
 pub enum Language {
     /// Python 3.9 or later, without any package
     #[value(alias = "py")]

@@ -102,13 +102,14 @@ impl Roster {
         // Only nodes with `PEERS` can bootstrap a second cluster among themselves.
         let unnamed = voters.iter().filter(|it| !config.joins && !is_named(it));
 
-        let mut stale = StaleSettings::default();
-        stale.setting = if config.joins { "BELLWETHER_JOIN" } else { "PEERS" }.to_owned();
-        // A node without settings is called by its cluster, but bootstraps an empty one if that is down.
-        stale.names_a_member = (config.peers.is_empty() && !config.joins) || others.clone().any(is_named);
-        stale.unknown_urls = unknown.cloned().collect();
-        stale.unnamed_voters = BTreeSet::from_iter(unnamed.map(|it| it.name.clone())).into_iter().collect();
-        stale.join = BTreeSet::from_iter(voters.iter().map(|it| it.url.clone())).into_iter().collect();
+        let stale = StaleSettings {
+            setting: if config.joins { "BELLWETHER_JOIN" } else { "PEERS" }.to_owned(),
+            // A node without settings is called by its cluster, but bootstraps an empty one if that is down.
+            names_a_member: (config.peers.is_empty() && !config.joins) || others.clone().any(is_named),
+            unknown_urls: unknown.cloned().collect(),
+            unnamed_voters: BTreeSet::from_iter(unnamed.map(|it| it.name.clone())).into_iter().collect(),
+            join: BTreeSet::from_iter(voters.iter().map(|it| it.url.clone())).into_iter().collect(),
+        };
         let is_current =
             stale.names_a_member && stale.unknown_urls.is_empty() && stale.unnamed_voters.is_empty();
         (!is_current).then_some(stale)
