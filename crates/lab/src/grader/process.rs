@@ -6,15 +6,13 @@ use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::thread;
 use std::time::Duration;
 
 use bellwether_base::env::guard::Guard;
-use bellwether_base::env::platform;
+use bellwether_base::env::{Workers, platform};
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process_group, waitid};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::output::Output;
@@ -100,12 +98,10 @@ impl Process {
     ///
     /// On a busy machine, reading the sockets takes longer than an election timeout. That gets a thread of its own,
     /// because the grader's thread carries the messages of the other nodes.
-    pub(crate) fn listening_ports(&self) -> oneshot::Receiver<Option<BTreeSet<u16>>> {
+    pub(crate) fn listening_ports(&self) -> impl Future<Output = io::Result<Option<BTreeSet<u16>>>> + use<> {
         let groups = self.groups();
-        let (sender, receiver) = oneshot::channel();
-        // If the system has no thread left, this drops the sender, whereas `spawn_blocking` would panic.
-        let _ = thread::Builder::new().spawn(move || sender.send(platform::listening_ports(&groups)));
-        receiver
+        // If the system has no thread left, this fails, whereas `spawn_blocking` would panic.
+        Workers::Threads.run("ports", move || platform::listening_ports(&groups))
     }
 
     pub(crate) async fn wait(&self) -> ExitStatus {

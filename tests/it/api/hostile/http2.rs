@@ -48,6 +48,12 @@ fn stream(number: usize) -> u32 {
     u32::try_from(2 * number + 1).expect("few streams")
 }
 
+/// The place at which the reply to the request with this number begins: a frame that starts with the status 200.
+fn reply_at(bytes: &[u8], number: usize) -> Option<usize> {
+    let head = [&[HEADERS, END_HEADERS], &stream(number).to_be_bytes()[..], &[STATUS_200]].concat();
+    bytes.windows(head.len()).position(|found| found == head)
+}
+
 /// Frames that violate the protocol after the greeting. Each of them must end the connection.
 fn broken() -> Vec<(&'static str, Vec<u8>)> {
     let header_block = |block: &[u8]| frame(HEADERS, END_STREAM | END_HEADERS, 1, block);
@@ -132,10 +138,8 @@ async fn a_request_whose_authority_is_none_is_served() {
         let mut client = Raw::connect(cluster.port(0)).await.expect("it listens");
         let request = frame(HEADERS, END_STREAM | END_HEADERS, 1, &block);
         client.send(&[hello(), request].concat()).await;
-        // The beginning of the reply: a frame of stream 1 that begins with the status.
-        let head = [HEADERS, END_HEADERS, 0, 0, 0, 1, STATUS_200];
-        let heard = client.read_until(|bytes| bytes.windows(head.len()).any(|found| found == head)).await;
-        assert!(heard.bytes.windows(head.len()).any(|found| found == head), "{authority:?}: {heard:?}");
+        let heard = client.read_until(|bytes| reply_at(bytes, 0).is_some()).await;
+        assert!(reply_at(&heard.bytes, 0).is_some(), "{authority:?}: {heard:?}");
     }
 }
 
@@ -147,10 +151,6 @@ async fn a_burst_of_scrapes_does_not_hold_up_later_requests() {
     let request = |number, path: &[u8; 8]| {
         let block = [b"\x82\x86\x04\x08", &path[..], b"\x01\x01a"].concat();
         frame(HEADERS, END_STREAM | END_HEADERS, stream(number), &block)
-    };
-    let reply_at = |bytes: &[u8], number| {
-        let head = [&[HEADERS, END_HEADERS], &stream(number).to_be_bytes()[..], &[STATUS_200]].concat();
-        bytes.windows(head.len()).position(|found| found == head)
     };
 
     let scrapes = (0..SCRAPES).flat_map(|number| request(number, b"/metrics")).collect();

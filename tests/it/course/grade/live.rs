@@ -1,5 +1,6 @@
 //! `bellwether lab up`: the requests of its page. The browser tests have the page itself.
 
+use std::path::Path;
 use std::process::Stdio;
 
 use serde_json::{Value, json};
@@ -29,17 +30,22 @@ async fn act(page: u16, action: Value) -> (u16, String) {
     (reply.status.as_u16(), reply.text())
 }
 
+/// Runs the example of Raft from `dir`, with this command for each node.
+fn lab_up(ports: &Cluster, dir: &Path, node: &[&str]) -> Process {
+    std::fs::write(dir.join("node.py"), read("examples/raft/node.py")).expect("written");
+    let mut command = bare_command();
+    command.args(["lab", "up", "--port", &ports.port(0).to_string(), "--"]).args(node);
+    command.current_dir(dir).env("TIMEOUT_SECONDS", "1").env("TMPDIR", dir);
+    Process::spawn(command, &ports.log_path("lab")).expect("it starts")
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_students_cluster_is_shown_and_broken() {
     // Only for its ports.
     let ports = Cluster::new(4, &[]);
     let page = ports.port(3);
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("node.py"), read("examples/raft/node.py")).expect("written");
-    let mut command = bare_command();
-    command.args(["lab", "up", "--port", &ports.port(0).to_string(), "--", "python3", "node.py"]);
-    command.current_dir(dir.path()).env("TIMEOUT_SECONDS", "1").env("TMPDIR", dir.path());
-    let _lab = Process::spawn(command, &ports.log_path("lab")).expect("it starts");
+    let _lab = lab_up(&ports, dir.path(), &["python3", "node.py"]);
 
     let state = wait_nodes(page, |nodes| leader_among(nodes).is_some()).await;
     let old = leader_among(state["nodes"].as_array().expect("nodes")).expect("a leader");
@@ -86,12 +92,7 @@ async fn a_node_in_a_group_of_its_own_is_paused_and_resumed() {
     let ports = Cluster::new(4, &[]);
     let page = ports.port(3);
     let dir = tempfile::tempdir().expect("a directory");
-    std::fs::write(dir.path().join("node.py"), read("examples/raft/node.py")).expect("written");
-    let mut command = bare_command();
-    command.args(["lab", "up", "--port", &ports.port(0).to_string()]);
-    command.args(["--", "sh", "-c", "setsid python3 node.py & wait"]);
-    command.current_dir(dir.path()).env("TIMEOUT_SECONDS", "1").env("TMPDIR", dir.path());
-    let _lab = Process::spawn(command, &ports.log_path("lab")).expect("it starts");
+    let _lab = lab_up(&ports, dir.path(), &["sh", "-c", "setsid python3 node.py & wait"]);
 
     let state = wait_nodes(page, |nodes| leader_among(nodes).is_some()).await;
     let old = leader_among(state["nodes"].as_array().expect("nodes")).expect("a leader");
