@@ -6,7 +6,7 @@
 //!
 //! One command may change a million keys. Such a command is applied in small pieces, and readers
 //! can read between two pieces. Readers read at the `visible` revision, so they see all changes of an
-//! entry or none. [`is_long`](crate::Store::is_long) predicts that an entry will be slow, and the caller then
+//! entry or none. [`Store::is_long`](crate::Store::is_long) predicts that an entry will be slow, and the caller then
 //! applies that entry on a worker.
 
 mod authorize;

@@ -5,9 +5,9 @@
 //! but not write them.
 //!
 //! Users and roles are part of the replicated state. A command is checked at its place in the log
-//! ([`authorize`]), against the users at that point. So all members reach the same decision, and a permission
+//! by `apply`, against the users at that point. So all members reach the same decision, and a permission
 //! that was revoked in the meantime does not count. [`permissions`] computes which keys the roles of a
-//! user cover.
+//! user cover, and [`authorize`] decides by them.
 
 mod authorize;
 mod permissions;
