@@ -40,7 +40,7 @@
 //! database.
 //!
 //! Callers decide which entries are committed, when a read may be served, and when to flush or to compact.
-//! The store accepts every committed entry, whatever its size. So callers must keep to its [`budget`](upkeep::budget).
+//! The store accepts every committed entry, whatever its size. So callers must keep to its `budget`.
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod apply;
