@@ -29,18 +29,18 @@
 //! 6. A compaction first discards the row logically, so that older reads are refused at once. The sweep in
 //!    [`upkeep`] removes it from the database later.
 //!
-//! [`model`] has the types that all of them use. A folder imports only from those to its right, and adds the methods
-//! for its work to the handle [`Store`]:
+//! [`model`] has the types that all of them use. A folder imports only from those to its right, and the methods of
+//! the handle [`Store`] are in the folder that does their work:
 //!
 //! ```text
 //! apply → upkeep → transfer → read → boot → state → index → database → model
 //! ```
 //!
-//! A store that has found [corruption](Store::corruption_found) stops writing, and the next boot can [`repair`] the
-//! database.
+//! A store that has found [corruption](Store::corruption_found) stops writing to the database, and the next boot can
+//! [`repair`] it.
 //!
 //! Callers decide which entries are committed, when a read may be served, and when to flush or to compact.
-//! The store accepts every committed entry, whatever its size. So callers must keep to its `budget`.
+//! The store accepts every committed entry, whatever its size. So callers must keep to the budget in [`upkeep`].
 #![cfg_attr(test, allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "tests are real"))]
 
 mod apply;

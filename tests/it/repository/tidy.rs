@@ -88,6 +88,7 @@ fn each_layer_of_http_names_only_those_below_it() {
 const STORE_FOLDERS: [&str; 9] =
     ["model", "database", "index", "state", "boot", "read", "transfer", "upkeep", "apply"];
 
+/// This sees paths. It does not see the call of a method that a higher folder has added to a shared type.
 #[test]
 fn each_folder_of_the_store_names_only_those_below_it() {
     let dir = root().join("crates/store/src");

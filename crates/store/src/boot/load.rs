@@ -61,7 +61,10 @@ impl LoadedKeys {
         let index = self.index.in_order(view.meta.compacted..=view.meta.revision);
 
         // Each version is a row of the database. So nearly any mistake makes the two counts differ.
-        view.require_row_count(index.size().1)?;
+        let (versions, rows) = (index.size().1, view.row_count()?);
+        if versions != rows {
+            return Err(invalid(format!("it yields {versions} rows, but the database has {rows}")));
+        }
 
         let mut leases = Leases::load(view.meta.lease_clock_ms, view.all_leases()?);
         for (key, lease) in self.leased {

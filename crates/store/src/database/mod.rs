@@ -1,7 +1,8 @@
 //! The file `state.redb`: its [`tables`], the [`compression`] of its rows, and the verification of its [`pages`].
 //!
 //! The file always holds the state after exactly one log entry, which its [`meta`] record names. No page is used before
-//! it is verified: [`check`] compares all checksums at a boot, and [`verified_file`] verifies each later read.
+//! it is verified: [`check`] compares all checksums at a boot, and [`verified_file`] verifies each later read, or
+//! [`pages`] does if a whole table is read. `Database` and its read-only `View` are in [`tables`].
 
 pub(crate) mod all_rows;
 mod backend;

@@ -1,8 +1,9 @@
 //! Copies and compares the whole state.
 //!
-//! A [`snapshot`] is the database after one flush, as a stream of bytes for another member. A [`backup`] has the same
-//! content in the format of etcd's tools. The state [`hash`] compares replicas. A corrupt database is replaced by a
-//! snapshot ([`repair`]), or by its readable pages ([`mod@salvage`]). A new database is invisible until it is complete.
+//! A [`snapshot`] is the database after one flush, as a stream of bytes for another member. A [`backup`] has the keys,
+//! their history, the leases and the users, in the format of etcd's tools. The state [`hash`] compares replicas. A corrupt
+//! database is replaced by a snapshot ([`repair`]), or by its readable pages ([`mod@salvage`]). A new database
+//! is invisible until it is complete.
 
 mod backup;
 mod hash;

@@ -1,4 +1,4 @@
-//! Checks permissions. [`Users::authorize`] is the only function that decides whether a caller may do something.
+//! Checks permissions. [`Users::authorize`] checks one access. Apply checks a whole command by the same permissions.
 
 use super::{UserPermissions, Users};
 use crate::model::types::KeyRange;

@@ -1,4 +1,4 @@
-//! Backups: the whole store as one file, in the format of etcd's backups.
+//! Backups: the keys, leases and users as one file, in the format of etcd's backups.
 //!
 //! Backups work in both directions: etcd's tools can read and restore our backups ([`save`]), and
 //! we can restore etcd's ([`load`]). The file is a bbolt database, followed by a SHA-256. The

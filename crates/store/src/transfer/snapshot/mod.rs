@@ -3,7 +3,7 @@
 //! A stream has these parts:
 //!
 //! ```text
-//! magic word | header | leases ... | rows ... | footer
+//! magic word | header | leases ... | responses ... | rows ... | footer
 //! ```
 //!
 //! The header is the database's meta record. The parts with leases and rows are compressed with zstd,
