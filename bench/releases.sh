@@ -2,7 +2,7 @@
 # Names the releases for tests and benchmarks, and builds them from the history, below $target.
 
 # The oldest first. Only the last one can share a cluster with this version.
-readonly RELEASES=(5cafb0b c134f28 d3958dc bf4510d7 a2804260 084428dc 7207e981 5898cd97 6465bce4 264b1d2e)
+readonly RELEASES=(5cafb0b c134f28 d3958dc bf4510d7 a2804260 084428dc 7207e981 5898cd97 6465bce4 264b1d2e 98fba848)
 # shellcheck disable=SC2034  # The callers use it.
 readonly LAST_RELEASE=${RELEASES[-1]}
 
