@@ -61,8 +61,6 @@ pub const MAX_REQUEST_DURATION: Duration = Duration::from_secs(120);
 /// The time for which a transfer or an endless reply may stay unread. A client that reads at all, however
 /// slowly, reads something in this time. A client that was stopped can connect again later.
 pub(crate) const UNREAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same while unread streams take all their memory, for a connection that reads nothing at all.
-pub const UNREAD_TIMEOUT_WHEN_FULL: Duration = Duration::from_secs(5);
 /// The size of a request head. A key of 4 KiB takes 12 KiB percent-encoded, and the rest is for headers.
 pub const MAX_HEADER_BYTES: usize = 64 * 1024;
 /// Limit of header fields in one head.
@@ -70,10 +68,10 @@ pub(crate) const MAX_HEADERS: usize = 100;
 /// The time that a stopping server gives its current requests. It is below the 10 s after which container
 /// engines kill a process.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
-/// Unread bytes that one HTTP/2 stream may have in transit: one whole value.
-pub const H2_STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// Unread bytes that one HTTP/2 connection may have in transit: four whole values.
-pub const H2_CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
+/// The frames that one HTTP/2 stream may have in transit. With the largest frames, that is one whole value.
+pub const H2_STREAM_WINDOW_FRAMES: u32 = 4;
+/// The frames that one HTTP/2 connection may have in transit.
+pub const H2_CONNECTION_WINDOW_FRAMES: u32 = 16;
 /// The memory for unread HTTP/2 frames of one connection, of which `h2` counts up to 256 bytes each. It closes a
 /// connection that needs more. This much holds a stream's window of tiny messages, such as a burst of requests
 /// that create watches or renew leases.

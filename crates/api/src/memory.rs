@@ -40,10 +40,15 @@ impl Budgets {
         }
     }
 
+    /// Whether requests wait because other clients have not read their replies.
+    pub fn has_too_many_unread(&self) -> bool {
+        self.replies.has_waiters() || self.streams.has_waiters()
+    }
+
     /// Waits until a reply of this size may be built.
     pub async fn room_for_reply(&self, bytes: impl FnOnce() -> usize) {
-        if self.replies.is_exceeded() && bytes() > SMALL_BYTES {
-            self.replies.room().await;
+        if self.replies.is_exceeded() {
+            self.replies.room_for(bytes()).await;
         }
     }
 }

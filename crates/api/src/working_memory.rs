@@ -14,6 +14,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use crate::long_reads::LongReadQueue;
 use bellwether_base::error::{Error, Result};
 use bellwether_base::types::Revision;
+use bellwether_node::config::Memory;
 use bellwether_node::session::KeysSize;
 use bellwether_node::session::ops::{KeyRange, RangeQuery, Txn, TxnOp};
 use bellwether_node::{Budget, SMALL_BYTES, Session};
@@ -48,27 +49,37 @@ impl Need {
         Self::of(session.size_of(reads, pace, KeysSize::exceeds_release).await)
     }
 
-    /// The need for the rows of these reads. `None` if they can never fit into this node's memory together.
-    pub async fn of_reads(session: &Session, reads: Vec<RangeQuery>, pace: &LongReadQueue) -> Option<Self> {
+    /// The need for the rows of these reads. It is only counted until it is clear that it no longer [`Need::fits`].
+    pub async fn of_reads(session: &Session, reads: Vec<RangeQuery>, pace: &LongReadQueue) -> Self {
         let memory = &session.config().memory;
-        // Without a limit, it is enough to know that the request must run alone.
-        let enough =
-            if memory.request_bytes == usize::MAX { memory.queue_bytes } else { memory.request_bytes };
-        let need = Self::of(session.size_of(reads, pace, |size| Self::of(size).0 > enough).await);
-        (need.0 <= memory.request_bytes).then_some(need)
+        let is_enough = |size| match memory.request_bytes {
+            // Without a limit, it is enough to know that the request must run alone.
+            usize::MAX => Self::of(size).0 > memory.queue_bytes,
+            _ => !Self::of(size).fits(memory),
+        };
+        Self::of(session.size_of(reads, pace, is_enough).await)
     }
 
-    /// The need for the operations of a transaction and the rows of its reply, as [`Need::of_reads`] has it.
-    pub async fn of_txn(session: &Session, txn: &Txn, pace: &LongReadQueue) -> Option<Self> {
+    /// The need for the value of one key. Most requests read no more, so it is quick.
+    pub fn of_value(session: &Session, key: &[u8]) -> Self {
+        Self::of(KeysSize { keys: 0, bytes: session.long_value_bytes(key) })
+    }
+
+    /// The need for the operations of a transaction and the rows of its reply.
+    pub async fn of_txn(session: &Session, txn: &Txn, pace: &LongReadQueue) -> Self {
         let mut reads = Vec::new();
         let keys = visit(txn, &mut |read| reads.push(read));
-        let operations = Self::of(KeysSize { keys, bytes: 0 });
+        let rows = match &reads[..] {
+            [] => Self(0),
+            [RangeQuery { range: KeyRange::One(key), .. }] => Self::of_value(session, key),
+            _ => Box::pin(Self::of_reads(session, reads, pace)).await,
+        };
+        Self::of(KeysSize { keys, bytes: 0 }) + rows
+    }
 
-        // Most transactions read one key at most. Its value is shared with the cache until the reply is built.
-        if matches!(reads[..], [] | [RangeQuery { range: KeyRange::One(_), .. }]) {
-            return Some(operations);
-        }
-        Some(operations + Box::pin(Self::of_reads(session, reads, pace)).await?)
+    /// Whether rows with this need fit into the node's memory at all. Those of a reply are held twice at least.
+    pub fn fits(self, memory: &Memory) -> bool {
+        self.0 / COPIES * 2 <= memory.request_bytes
     }
 }
 
@@ -129,7 +140,7 @@ impl WorkingMemory {
     pub fn try_reserve(&self, need: Need) -> Option<Share<'_>> {
         let Some((queue, permits)) = self.queue_for(need) else { return Some(Share(None)) };
         let permit = queue.try_acquire_many(permits).ok()?;
-        (!self.replies.is_exceeded()).then_some(Share(Some(permit)))
+        self.replies.has_room_for(need.0 / COPIES).then_some(Share(Some(permit)))
     }
 
     /// Waits until this much memory is free, for at most half of the request's `timeout`. So the refusal comes early
@@ -139,15 +150,15 @@ impl WorkingMemory {
         let waiting = async {
             let permit = queue.acquire_many(permits).await.expect("nobody closes it");
             // The reply will be long as well, and after a write it is too late to refuse it.
-            self.replies.room().await;
+            self.replies.room_for(need.0 / COPIES).await;
             Share(Some(permit))
         };
 
         // On the heap, because otherwise every small transaction would carry this state.
         Box::pin(tokio::time::timeout(timeout / 2, waiting)).await.map_err(|_| {
-            let why = match self.replies.is_exceeded() {
-                true => "too many long replies have not been read",
-                false => "too many requests with many keys are waiting",
+            let why = match self.replies.has_room_for(need.0 / COPIES) {
+                true => "too many requests with many keys are waiting",
+                false => "too many long replies have not been read",
             };
             Error::Overloaded { why: why.to_owned(), retry_after: RETRY_AFTER }
         })

@@ -43,8 +43,10 @@ pub struct Memory {
     pub watch_bytes: usize,
     /// Bodies of requests, from their arrival until they are answered.
     pub body_bytes: usize,
-    /// Replies that clients have not read yet. The messages of streams may take as much again.
+    /// Replies that clients have not read yet.
     pub reply_bytes: usize,
+    /// The same for the messages of streams. Like watches, they have no share that is set aside.
+    pub stream_bytes: usize,
     /// The keys and values of one page of `/v1`.
     pub page_bytes: usize,
     /// The keys and values of a range that etcd's API returns as a whole. It sends most ranges in parts,
@@ -60,7 +62,8 @@ pub struct Memory {
     pub requests: usize,
     /// The number of streams, downloads and waiting calls.
     pub long_calls: usize,
-    /// The largest frame of a client's connection. Its buffers grow to about this size, and never shrink.
+    /// The largest frame of a client's connection. Its buffers grow to about this size, and never shrink. Its windows
+    /// in HTTP/2 follow this size, too.
     pub buffer_bytes: usize,
     /// A request that needs more than this at once can never be served.
     pub request_bytes: usize,
@@ -82,6 +85,7 @@ impl Memory {
         body_bytes: 128 * MIB,
         // 32 of the longest pages.
         reply_bytes: 256 * MIB,
+        stream_bytes: 256 * MIB,
         page_bytes: 8 * MIB,
         range_bytes: usize::MAX,
         // With small values, this many revisions take about 100 MB of memory and 2 GB of disk.
@@ -118,6 +122,7 @@ impl Memory {
             watch_bytes: full.watch_bytes.min(free / 16),
             body_bytes: full.body_bytes.min(free / 8),
             reply_bytes: full.reply_bytes.min(free / 8),
+            stream_bytes: full.stream_bytes.min((free - OWN_BYTES / 2) / 4),
             page_bytes: full.page_bytes.min(free / 32),
             range_bytes: if limit == usize::MAX { full.range_bytes } else { free / 16 },
             history_revisions: full.history_revisions.min(free / 8 / REVISION_BYTES),

@@ -73,10 +73,12 @@ pub enum Refused {
     BadVersion,
     #[error("RangeStream does not support {0}")]
     CannotStream(&'static str),
-    #[error(
-        "the reply is too large for gRPC's four gigabytes or this node's memory: ask for fewer rows, with limit"
-    )]
+    #[error("the reply is larger than gRPC's four gigabytes: ask for fewer rows, with limit")]
     ReplyTooLarge,
+    #[error(
+        "the reply is too large for this node's memory limit: ask for fewer rows with limit, or use a range that is not sorted and in no transaction"
+    )]
+    ReplyExceedsMemory,
     /// A message that says more than etcd's: the reason, and what to do.
     #[error("{0}")]
     Other(Error),
@@ -126,7 +128,7 @@ impl Refused {
             Refused::NoLeader => Code::Unavailable,
             Refused::DeadlineExceeded => Code::DeadlineExceeded,
             Refused::CannotStream(_) => Code::Unimplemented,
-            Refused::ReplyTooLarge => Code::ResourceExhausted,
+            Refused::ReplyTooLarge | Refused::ReplyExceedsMemory => Code::ResourceExhausted,
             Refused::InService(_)
             | Refused::SessionExpired
             | Refused::NotElected

@@ -74,6 +74,14 @@ impl Api {
     pub(crate) async fn put(&self, request: PutRequest) -> Result<PutResponse> {
         check::put(&request)?;
         self.check_size(&request)?;
+        let _memory = match request.prev_kv {
+            true => {
+                let previous = Need::of_value(&self.session, &request.key);
+                Some(self.reserve(previous, &self.common.budgets.with_quorum).await?)
+            }
+            false => None,
+        };
+
         let written = self.session.put(convert::put(request), None, self.write_options()).await?;
         let (PutDone { revision, previous, .. }, at) = written.applied()?;
         self.with_room(convert::put_response(self.header_in_term(revision, at.term), previous)).await
@@ -83,11 +91,14 @@ impl Api {
         check::delete_range(&request)?;
         self.check_size(&request)?;
         let delete = convert::delete_range(request);
-        let _memory = if delete.prev_kv && !matches!(delete.range, KeyRange::One(_)) {
-            let previous = RangeQuery { range: delete.range.clone(), ..RangeQuery::default() };
-            Some(Box::pin(self.reserve_for(previous, &self.common.budgets.with_quorum)).await?)
-        } else {
-            None
+        let memory = &self.common.budgets.with_quorum;
+        let _memory = match &delete.range {
+            _ if !delete.prev_kv => None,
+            KeyRange::One(key) => Some(self.reserve(Need::of_value(&self.session, key), memory).await?),
+            range => {
+                let previous = RangeQuery { range: range.clone(), ..RangeQuery::default() };
+                Some(Box::pin(self.reserve_for(previous, memory)).await?)
+            }
         };
 
         let written = self.session.delete(delete, None, self.write_options()).await?;
@@ -105,9 +116,9 @@ impl Api {
 
         let (txn, long_reads, budgets) =
             (convert::txn(request), &*self.common.long_reads, &self.common.budgets);
-        let need = Need::of_txn(&self.session, &txn, long_reads).await.ok_or(Refused::ReplyTooLarge)?;
+        let need = Need::of_txn(&self.session, &txn, long_reads).await;
         let memory = if is_serializable { &budgets.local } else { &budgets.with_quorum };
-        let _memory = memory.reserve(need, self.timeout()).await?;
+        let _memory = self.reserve(need, memory).await?;
 
         let reply = if only_reads {
             // Nothing needs replication. This member's store answers the transaction, like a range.

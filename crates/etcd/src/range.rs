@@ -37,6 +37,7 @@ use super::direct::begin_frame;
 use super::{Api, Common, Refused, Result, check, convert};
 use bellwether_api::limits::MAX_REQUEST_DURATION;
 use bellwether_api::long_reads::Collecting;
+use bellwether_api::memory::Budgets;
 use bellwether_api::working_memory::{Need, Share, WorkingMemory};
 use bellwether_base::error::Error;
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -52,8 +53,6 @@ const STREAMED_BYTES: usize = 1 << 20;
 const ROW_BYTES: usize = size_of::<mvccpb::KeyValue>();
 /// A reply that takes more memory than this grows only while it has a turn.
 const SHORT_BYTES: usize = 8 << 10;
-/// A sorted range with at most this limit, such as that of a lock, is not measured beforehand.
-const FEW_SORTED_ROWS: usize = 16;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Keys in the first part of a streamed range, as in etcd: a client can begin without waiting for more.
 const FIRST_PART_KEYS: usize = 10;
@@ -98,7 +97,9 @@ impl PartialRange {
         if !turn.has_turn() && bytes > SHORT_BYTES {
             let _held = budgets.first_rows.charge(bytes);
             turn.take_turn().await;
-            api.room_in([&budgets.replies]).await?;
+        }
+        if !budgets.replies.has_room_for(bytes) {
+            api.room_in([&budgets.replies], bytes).await?;
         }
         long_reads.next_step().await;
         Ok(())
@@ -161,14 +162,14 @@ impl Api {
     /// Refuses a reply that is too long to be built whole.
     fn require_room_for(&self, partial: &PartialRange) -> Result<()> {
         let fits = partial.bytes <= self.session.config().memory.range_bytes;
-        if fits { Ok(()) } else { Err(Refused::ReplyTooLarge) }
+        if fits { Ok(()) } else { Err(Refused::ReplyExceedsMemory) }
     }
 
     /// Waits until all these budgets have room at once, or refuses the read at its timeout.
-    async fn room_in<const N: usize>(&self, budgets: [&Budget; N]) -> Result<()> {
+    async fn room_in<const N: usize>(&self, budgets: [&Budget; N], bytes: usize) -> Result<()> {
         let waiting = async {
-            while let Some(budget) = budgets.iter().find(|budget| budget.is_exceeded()) {
-                budget.room().await;
+            while let Some(budget) = budgets.iter().find(|budget| !budget.has_room_for(bytes)) {
+                budget.room_for(bytes).await;
             }
         };
         tokio::time::timeout(self.timeout(), waiting).await.map_err(|_| {
@@ -177,29 +178,39 @@ impl Api {
         })
     }
 
-    /// Waits until the memory for all rows of this query is free.
+    /// Waits until this much memory is free.
+    pub(crate) async fn reserve<'a>(&self, need: Need, memory: &'a WorkingMemory) -> Result<Share<'a>> {
+        // The gateway holds the reply as a message, and twice more on its way to JSON.
+        let whole = if self.common.over_json { need + need } else { need };
+        if !whole.fits(&self.session.config().memory) {
+            return Err(Refused::ReplyExceedsMemory);
+        }
+        Ok(memory.reserve(need, self.timeout()).await?)
+    }
+
+    /// Like [`Api::reserve`], for all rows of this query.
     pub(crate) async fn reserve_for<'a>(
         &self,
         query: RangeQuery,
         memory: &'a WorkingMemory,
     ) -> Result<Share<'a>> {
-        let need = Need::of_reads(&self.session, vec![query], &self.common.long_reads).await;
-        Ok(memory.reserve(need.ok_or(Refused::ReplyTooLarge)?, self.timeout()).await?)
+        self.reserve(Need::of_reads(&self.session, vec![query], &self.common.long_reads).await, memory).await
     }
 
     /// Begins a read whose rows are collected, once there is room for its first step.
     async fn begin_whole(&self, request: RangeRequest) -> Result<(RangeRead, Option<Share<'_>>)> {
-        let is_few = usize::try_from(request.limit).is_ok_and(|limit| (1..=FEW_SORTED_ROWS).contains(&limit));
         let is_sorted = request.sort_target() != SortTarget::Key && !request.range_end.is_empty();
-        let sorted = (is_sorted && !is_few).then(|| Box::new(convert::range(request.clone())));
+        // Locks ask for one row.
+        let sorted = (is_sorted && request.limit != 1).then(|| Box::new(convert::range(request.clone())));
         let read = self.begin_range(request).await?;
 
-        let budgets = &self.common.budgets;
+        let Budgets { first_rows, replies, local, .. } = &*self.common.budgets;
         if let Some(query) = sorted {
-            return Ok((read, Some(Box::pin(self.reserve_for(*query, &budgets.local)).await?)));
+            return Ok((read, Some(Box::pin(self.reserve_for(*query, local)).await?)));
         }
-        if budgets.first_rows.holds_up(&read) || budgets.replies.holds_up(&read) {
-            Box::pin(self.room_in([&budgets.first_rows, &budgets.replies])).await?;
+        let bytes = first_rows.needed_by(&read).max(replies.needed_by(&read));
+        if bytes > 0 {
+            Box::pin(self.room_in([first_rows, replies], bytes)).await?;
         }
         Ok((read, None))
     }
@@ -250,9 +261,7 @@ impl Api {
 }
 
 async fn room_for_step(common: &Common, read: &RangeRead) {
-    if common.budgets.streams.holds_up(read) {
-        common.budgets.streams.room().await;
-    }
+    common.budgets.streams.room_for(common.budgets.streams.needed_by(read)).await;
 }
 
 fn streamed(part: RangeResponse) -> RangeStreamResponse {

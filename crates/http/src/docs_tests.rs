@@ -5,7 +5,7 @@ use axum::body;
 
 use crate::handlers::locks;
 use crate::handlers::observe::scrape;
-use crate::reply::{memory, value};
+use crate::reply::value;
 use crate::request::body::BODY_TIMEOUT;
 use crate::routes::HTTP;
 use crate::routes::params::{MAX_ROWS, MAX_STATUS_KEYS, MAX_TIMEOUT_MS, MAX_WAIT_MS};

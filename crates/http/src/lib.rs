@@ -77,13 +77,7 @@ impl Api {
     ) -> Self {
         let scrape = Scrape::new(session.clone(), registry);
         let memory = &session.config().memory;
-        let shared = Shared {
-            long_calls,
-            budgets,
-            open_replies: Budget::new(memory.page_bytes),
-            long_reads,
-            hashes: LongReadQueue::default(),
-        };
+        let shared = Shared { long_calls, budgets, open_replies: Budget::new(memory.page_bytes), long_reads };
         Self { dispatcher: Arc::new(Dispatcher::new(session, admission, shared, scrape)), remote: None }
     }
 

@@ -134,6 +134,8 @@ struct Shared {
     /// Whether the store has the cluster's users. Within one boot, this never becomes false again.
     knows_users: AtomicBool,
     backups: session::Backups,
+    /// The one permit to hash the whole store, which takes a thread and reads ahead.
+    hashing: Arc<tokio::sync::Semaphore>,
     lease_owners: session::LeaseOwners,
     requests: Arc<requests::Requests>,
     bootstrap: Bootstrap,

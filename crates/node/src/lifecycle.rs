@@ -180,6 +180,7 @@ impl Node {
             logins: Arc::new(Logins::new(&config, &world, store.clone())),
             knows_users: false.into(),
             backups: Backups::within(&config.memory),
+            hashing: Arc::new(tokio::sync::Semaphore::new(1)),
             lease_owners: LeaseOwners::default(),
             requests: Arc::new(Requests::open(&config, &world)?),
             disk_faults,

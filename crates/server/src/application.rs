@@ -193,7 +193,7 @@ impl Application for MainApplication {
     }
 
     fn has_too_many_unread(&self) -> bool {
-        self.services.get().is_some_and(|services| services.clients.session.stream_budget().is_exceeded())
+        self.services.get().is_some_and(|services| services.clients.budgets.has_too_many_unread())
     }
 
     fn client_shutdown(&self) -> Option<&CancellationToken> {

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import collections
+import itertools
 import json
 import random
 import re
@@ -151,13 +152,15 @@ async def over_http(port, clients, request, body):
 
 
 async def over_grpc(port, clients, request, body):
+    """`body` may be a list, of which each client sends another."""
     call, message = request
-    body = json_format.ParseDict(body, message()).SerializeToString()
+    bodies = body if isinstance(body, list) else [body]
+    bodies = itertools.cycle([json_format.ParseDict(body, message()).SerializeToString() for body in bodies])
     options = [("grpc.max_receive_message_length", -1), ("grpc.use_local_subchannel_pool", 1)]
     channels = [grpc.aio.insecure_channel(f"127.0.0.1:{port}", options) for _ in range(clients // CALLS_PER_CONNECTION)]
 
     async def ask(channel):
-        replies = channel.unary_stream(f"/{call}", response_deserializer=len)(body)
+        replies = channel.unary_stream(f"/{call}", response_deserializer=len)(next(bodies))
         try:
             await asyncio.sleep(UNREAD_SECONDS)
             await replies.read()
@@ -199,3 +202,38 @@ def test_a_flood_is_served_or_refused(send, request_, body, shape, size):
         print(f"{dict(answers)}, peak {node.peak_mib(1)} MiB")
 
     assert answers.keys() <= ANSWERS and answers.keys() & {200, "OK"}, answers
+
+
+# More than the node has, so that no cache can share them between the requests.
+MANY_VALUES = [f"f/{number}" for number in range(70)]
+SORTED = FOLDER | {"sort_order": "DESCEND"}
+WITH_PREVIOUS = rpc.WatchCreateRequest(key=b"f/", range_end=b"f0", prev_kv=True)
+FOR_MANY_VALUES = {
+    "get": ("Range", [{"key": encoded(key)} for key in MANY_VALUES]),
+    "replace": ("Put", [{"key": encoded(key), "prev_kv": True} for key in MANY_VALUES]),
+    "delete": ("DeleteRange", [{"key": encoded(key), "prev_kv": True} for key in MANY_VALUES]),
+    "transaction": ("Txn", [{"success": [{"request_range": {"key": encoded(key)}}, *WRITE]} for key in MANY_VALUES]),
+    "newest few": ("Range", SORTED | {"sort_target": "MOD", "limit": 8}),
+    "sorted by value": ("Range", SORTED | {"sort_target": "VALUE", "keys_only": True}),
+    "all in a transaction": ("Txn", {"success": READS}),
+    "delete all": ("DeleteRange", FOLDER),
+}
+
+
+@pytest.mark.parametrize("case", FOR_MANY_VALUES)
+def test_more_large_values_than_fit_into_the_memory_stop_no_node(case):
+    name, body = FOR_MANY_VALUES[case]
+    call = f"etcdserverpb.KV/{name}"
+    with machines(None, 64 * MIB) as cluster, grpc.insecure_channel(f"127.0.0.1:{cluster.ports[1]}") as channel:
+        for key in MANY_VALUES:
+            value = json.dumps(random.Random(key).randbytes(500_000).hex())
+            cluster.ask_until_done(1, "PUT", f"/key/{key}?forward=true", value)
+        create = rpc.WatchRequest(create_request=WITH_PREVIOUS).SerializeToString()
+        watch = channel.unary_stream("/etcdserverpb.Watch/Watch")(create)
+        next(watch)
+
+        answers = collections.Counter(asyncio.run(over_grpc(cluster.ports[1], 70, (call, CALLS[call][1]), body)))
+        cluster.catch_up()
+        print(f"{dict(answers)}, peaks {[cluster.peak_mib(node) for node in cluster.names]} MiB")
+
+    assert answers.keys() <= ANSWERS, answers

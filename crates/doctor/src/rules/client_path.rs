@@ -40,7 +40,8 @@ pub(crate) fn connections(cluster: &Cluster<'_>) -> Vec<Finding> {
             title,
             evidence: format!("{} of its {limit} connections are in use{}.", open.min(limit), most.unwrap_or_default()),
             advice: "Look for a client that opens connections or watches and never closes them. If all are needed, \
-                     raise BELLWETHER_MAX_CONNECTIONS."
+                     raise BELLWETHER_MAX_CONNECTIONS. In a container with less than 800 MiB, raise its memory limit \
+                     instead, which the default follows."
                 .to_owned(),
             command: cluster.command("top"),
         })

@@ -136,7 +136,7 @@ impl ApiError {
 
     pub fn too_large() -> Self {
         let hint = format!(
-            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body, or up to {MAX_RELEASE_BODY_BYTES} for a transaction or a folder, if the node has the memory"
+            "the maximum is {MAX_VALUE_BYTES} bytes for a value, and {MAX_BODY_BYTES} bytes for a request body"
         );
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
     }
@@ -148,9 +148,16 @@ impl ApiError {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
     }
 
+    pub(crate) fn release_body_too_large(max_bytes: usize) -> Self {
+        let cause = if max_bytes < MAX_RELEASE_BODY_BYTES { " in this node's memory limit" } else { "" };
+        Self::too_large().with_hint(format!(
+            "the maximum for a transaction or a folder is {max_bytes} bytes of JSON{cause}. Use smaller folders, or `bellwether import`"
+        ))
+    }
+
     pub(crate) fn reply_too_large() -> Self {
         let hint = "the keys that this transaction reads do not fit into the node's memory: use GET /v1/keys";
-        Self::new(StatusCode::PAYLOAD_TOO_LARGE, "too-large", "Too large").with_hint(hint)
+        Self::too_large().with_hint(hint)
     }
 
     pub(crate) fn conflict(why: String) -> Self {

@@ -47,8 +47,6 @@ pub(crate) struct Shared {
     pub open_replies: Budget,
     /// The queue for long pages and values.
     pub long_reads: Arc<LongReadQueue>,
-    /// The queue for hashes of the whole store. Each hash has a thread of its own.
-    pub hashes: LongReadQueue,
 }
 
 /// The part of a route's entry that concerns its requests.
@@ -161,7 +159,11 @@ impl<'a> Request<'a> {
         // On its way through the log and the store, a release takes several times the memory of its body.
         let max_bytes =
             (self.session.config().memory.body_bytes / 2).clamp(MAX_BODY_BYTES, MAX_RELEASE_BODY_BYTES);
-        body::read(self.headers, body, &self.shared.budgets.bodies, max_bytes).await
+        let read = body::read(self.headers, body, &self.shared.budgets.bodies, max_bytes).await;
+        read.map_err(|error| match error.status() {
+            http::StatusCode::PAYLOAD_TOO_LARGE => ApiError::release_body_too_large(max_bytes),
+            _ => error,
+        })
     }
 
     /// Waits until this much memory is free, or refuses the request.

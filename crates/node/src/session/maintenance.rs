@@ -13,7 +13,7 @@ use bellwether_base::error::{Error, Result};
 use bellwether_base::metrics::Pending;
 use bellwether_base::proto::log::{self, command::Op};
 use bellwether_base::types::{ClusterId, LogId, MemberId, MemberName, Revision, Term};
-use bellwether_store::{Access, KeysHash};
+use bellwether_store::{Access, KeysHash, Store};
 
 use super::ops::{AlarmKind, AlarmSet, MemberChange, RaisedAlarm, StoreStats};
 use super::{Session, WriteOptions, Written};
@@ -196,24 +196,32 @@ impl Session {
     /// Returns a hash over the whole state and the last applied entry. All replicas have the same
     /// hash at the same entry.
     pub async fn state_hash(&self) -> Result<(Option<LogId>, [u8; 32])> {
-        let store = self.store().clone();
-        let hashed = self
-            .await_authorized("hash", Access::Root, |node| {
-                node.world.workers.run("state-hash", move || store.state_hash())
-            })
-            .await?;
-        hashed.and_then(|hashed| hashed).map_err(|error| Error::Failed { why: error.to_string() })
+        let hashed = self.hash("state-hash", Store::state_hash).await?;
+        hashed.map_err(|error| Error::Failed { why: error.to_string() })
     }
 
     /// Returns a hash over the keys at a revision, which is the same on every replica.
     pub async fn hash_of_keys(&self, at: Option<Revision>) -> Result<KeysHash> {
-        let store = self.store().clone();
-        let hashed = self
-            .await_authorized("hash", Access::Root, |node| {
-                node.world.workers.run("keys-hash", move || store.hash_of_keys(at))
-            })
-            .await?;
-        hashed.map_err(|error| Error::Failed { why: error.to_string() })?.map_err(|error| error.at(at))
+        self.hash("keys-hash", move |store| store.hash_of_keys(at)).await?.map_err(|error| error.at(at))
+    }
+
+    /// Runs one hash at a time, on a thread of this name.
+    async fn hash<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        hash: impl FnOnce(&Store) -> T + Send + 'static,
+    ) -> Result<T> {
+        let hashing = self.await_authorized("hash", Access::Root, async |node| {
+            let turn = node.hashing.clone().acquire_owned().await.expect("nobody closes it");
+            let store = node.store.clone();
+            // The thread keeps the turn, because it goes on after the client has hung up.
+            let work = move || {
+                let _turn = turn;
+                hash(&store)
+            };
+            node.world.workers.run(name, work).await
+        });
+        hashing.await?.map_err(|error| Error::Failed { why: error.to_string() })
     }
 
     /// The workers, for a protocol's own long computations.

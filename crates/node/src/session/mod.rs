@@ -39,6 +39,7 @@ mod relay;
 mod release;
 mod requests;
 mod revert;
+mod size;
 mod status;
 mod timeline;
 mod tokens;
@@ -62,10 +63,9 @@ pub use self::kv::Changes;
 pub use self::leases::LeaseState;
 pub use self::locks::{Acquisition, Contender, LeaderSeen, Place, QueueEntry, key_in_queue};
 pub use self::login::{Credentials, Logins, password_hash};
-pub use self::release::{
-    Folder, FolderRead, FolderRefusal, KeyChange, KeysSize, Release, ReleaseQuery, Wanted,
-};
+pub use self::release::{Folder, FolderRead, FolderRefusal, KeyChange, Release, ReleaseQuery, Wanted};
 pub use self::revert::{Difference, RevertAction, RevertFacts, RevertPart, RevertQuery};
+pub use self::size::KeysSize;
 pub use self::status::{RoleStatus, Status};
 pub use self::timeline::Timeline;
 pub use self::usage::ClientUsage;

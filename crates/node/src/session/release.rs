@@ -11,14 +11,13 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use bellwether_base::error::Result;
-use bellwether_base::limits::{MAX_RELEASE_BYTES, MAX_RELEASE_KEYS};
 use bellwether_base::types::Revision;
 use bellwether_store::Access;
 
 use super::ops::{
     Compare, Comparison, Delete, KeyRange, KeyValue, Pace, Put, RangeQuery, RangeRead, Txn, TxnOp, With,
 };
-use super::{ReadOptions, Session, WriteOptions};
+use super::{KeysSize, ReadOptions, Session, WriteOptions};
 
 /// How often a release is planned if other writes get in between the plan and its transaction.
 const ATTEMPTS: usize = 8;
@@ -55,32 +54,6 @@ impl FolderRead {
         });
         let has_more = step.map_err(|error| error.at(self.at))?;
         Ok(if self.size.exceeds_release() { Err(FolderRefusal::TooLarge) } else { Ok(has_more) })
-    }
-}
-
-/// A number of keys, and the bytes of their names and values.
-#[derive(Clone, Copy, Default)]
-pub struct KeysSize {
-    pub keys: usize,
-    pub bytes: usize,
-}
-
-impl KeysSize {
-    pub fn add(&mut self, bytes: usize) {
-        self.keys += 1;
-        self.bytes += bytes;
-    }
-
-    pub fn exceeds_release(self) -> bool {
-        self.keys > MAX_RELEASE_KEYS || self.bytes > MAX_RELEASE_BYTES
-    }
-}
-
-impl FromIterator<usize> for KeysSize {
-    fn from_iter<I: IntoIterator<Item = usize>>(sizes: I) -> Self {
-        let mut sum = Self::default();
-        sizes.into_iter().for_each(|bytes| sum.add(bytes));
-        sum
     }
 }
 
@@ -133,36 +106,6 @@ pub enum FolderRefusal {
 type Refusable<T> = Result<Result<T, FolderRefusal>>;
 
 impl Session {
-    /// Estimates what these reads will find, from this node's index. The count ends as soon as it `is_enough`, and only
-    /// takes its `pace` once it exceeds a release. A read that is going to fail counts as empty.
-    pub async fn size_of(
-        &self,
-        reads: impl IntoIterator<Item = RangeQuery>,
-        pace: &impl Pace,
-        is_enough: impl Fn(KeysSize) -> bool,
-    ) -> KeysSize {
-        let mut size = KeysSize::default();
-        for query in reads {
-            if query.count_only || !self.may(Access::Read(&query.range)) {
-                continue;
-            }
-            // Only keys in their own order can be measured.
-            let Ok(mut read) = self.store().begin_range(RangeQuery { sort: None, ..query }) else { continue };
-            let mut has_more = true;
-            while has_more {
-                has_more =
-                    read.measure(|kv, value_bytes| size.add(kv.key.len() + value_bytes)).unwrap_or(false);
-                if is_enough(size) {
-                    return size;
-                }
-                if has_more && size.exceeds_release() {
-                    pace.next_step().await;
-                }
-            }
-        }
-        size
-    }
-
     /// Begins to read a folder at a revision. `None` is the newest one.
     pub async fn read_folder(
         &self,

@@ -6,6 +6,7 @@ use hashbrown::HashMap;
 use tokio::sync::watch;
 
 use super::event::Encoded;
+use super::previous::{self, Previous};
 use super::state::WatchState;
 use super::{Hub, WatchEndReason};
 use bellwether_base::types::LogId;
@@ -51,8 +52,8 @@ impl Hub {
         let Some(reader) = self.inner.state.lock().reader() else { return false };
         match self.feed_from(reader) {
             Ok(more) => more,
-            // A snapshot replaced the store, and the next changes are missing from it. The watchers
-            // read from the store and learn there that their revisions are compacted.
+            // A snapshot replaced the store, and the next changes are missing from it, or their previous
+            // values are too large. The watchers read from the store, and learn there whether that concerns them.
             Err(ReadError::Compacted { .. }) => {
                 let mut state = self.inner.state.lock();
                 let present = self.inner.store.follow();
@@ -69,12 +70,12 @@ impl Hub {
     }
 
     fn feed_from(&self, mut reader: HistoryReader) -> Result<bool, ReadError> {
-        let page = reader.read(self.inner.limits.feed_page)?;
-        let upto = page.upto;
-        if upto <= reader.revision() {
+        let mut page = reader.read(self.inner.limits.feed_page)?;
+        if page.upto <= reader.revision() {
             return Ok(false);
         }
-        let previous = self.previous_of(&reader, &page)?;
+        let previous = self.previous_of(&reader, &mut page)?;
+        let upto = page.upto;
         let mut state = self.inner.state.lock();
         PageDispatch { reader: &reader, page, previous }.dispatch(&mut state)?;
         reader.move_to(upto);
@@ -82,8 +83,9 @@ impl Hub {
         Ok(true)
     }
 
-    /// Reads the values that the page's changes replaced, for changes with a watcher that wants them.
-    fn previous_of(&self, reader: &HistoryReader, page: &HistoryPage) -> Result<Replaced, ReadError> {
+    /// Reads the values that the page's changes replaced, for changes with a watcher that wants them. Shortens
+    /// the page if they are large.
+    fn previous_of(&self, reader: &HistoryReader, page: &mut HistoryPage) -> Result<Replaced, ReadError> {
         let wanted: Vec<(usize, &HistoryRow)> = {
             let state = self.inner.state.lock();
             if !state.subjects().any_with_previous() {
@@ -93,8 +95,18 @@ impl Hub {
             rows.filter(|(_, row)| state.wants_previous(&row.change)).collect()
         };
         let rows: Vec<&HistoryRow> = wanted.iter().map(|(_, row)| *row).collect();
-        let previous = reader.replaced(&rows)?;
-        Ok(wanted.iter().map(|(place, _)| *place).zip(previous).collect())
+        let limits = &self.inner.limits;
+        let Previous { values, cut } =
+            previous::read(&rows, limits.feed_page.bytes, limits.previous_bytes, |rows| {
+                reader.replaced(rows)
+            })?;
+        let replaced = wanted.iter().map(|(place, _)| *place).zip(values).collect();
+
+        if let Some(upto) = cut {
+            page.rows.retain(|row| row.change.revision() <= upto);
+            page.upto = upto;
+        }
+        Ok(replaced)
     }
 }
 

@@ -59,16 +59,6 @@ impl Group {
         }
     }
 
-    /// Whether the events from revision `from` on have more than `most` bytes.
-    pub(crate) fn has_more_than(&self, from: Revision, most: usize) -> bool {
-        let start = self.events.partition_point(|event| event.revision < from);
-        let mut bytes = 0;
-        self.events.range(start..).any(|event| {
-            bytes += event.bytes.len();
-            bytes > most
-        })
-    }
-
     /// Returns the events from revision `from` on, in whole revisions, until they have `most` bytes
     /// or more. If events are left, also returns the last revision that was taken.
     pub(crate) fn take(&self, from: Revision, most: usize) -> (Vec<Bytes>, Option<Revision>) {

@@ -46,8 +46,10 @@ pub struct Limits {
     pub window_bytes: usize,
     pub window_pieces: usize,
     pub response_bytes: usize,
-    /// Counts the responses that clients have not read. While it is exceeded, only short ones are made.
+    /// Counts the responses that clients have not read. A long one is only made while it has room.
     pub unread: Budget,
+    /// The previous values of one revision, which are held three times on their way to a client.
+    pub previous_bytes: usize,
     pub feed_page: PageLimit,
     pub catch_up_page: PageLimit,
     /// How often a watch without events reports the revision, if its client asked for that.
@@ -64,7 +66,8 @@ impl Limits {
             window_bytes: memory.watch_bytes,
             window_pieces: WINDOW_PIECES,
             response_bytes: RESPONSE_BYTES,
-            unread: Budget::new(memory.reply_bytes),
+            unread: Budget::new(memory.stream_bytes),
+            previous_bytes: memory.request_bytes / 4,
             feed_page: FEED_PAGE,
             catch_up_page: CATCH_UP_PAGE,
             progress_interval,

@@ -31,6 +31,7 @@ mod event;
 mod feed;
 mod group;
 pub mod limits;
+mod previous;
 mod state;
 mod stream;
 mod subject;

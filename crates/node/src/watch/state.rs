@@ -24,7 +24,6 @@ use super::limits::{Limits, MAX_BOOKMARKS};
 use super::subject::{Subject, Subjects};
 use super::window::Window;
 use super::{Delivery, RefusedWatch, WatchEndReason, WatchSpec};
-use crate::budget::SMALL_BYTES;
 use bellwether_base::metrics::Metrics;
 use bellwether_base::types::Revision;
 use bellwether_store::HistoryReader;
@@ -68,6 +67,8 @@ struct Watcher {
     progress: bool,
     /// The watcher has been given nothing since the last tick.
     quiet: bool,
+    /// The size of its next response, if that has found no room. Otherwise 0.
+    needs_bytes: usize,
 }
 
 struct StreamState {
@@ -94,7 +95,7 @@ enum Ready {
 pub(crate) enum Next {
     Deliver(Delivery),
     CatchUp(CatchUp),
-    /// The next response may be long, and too many have not been read.
+    /// Only long responses are due, and too many others have not been read.
     NoRoom,
     Wait,
 }
@@ -229,7 +230,8 @@ impl WatchState {
         self.key_bytes += subject.bytes();
         let group = self.group(subject.detached());
         let (place, behind, slow) = (self.groups[group].watchers.len(), false, false);
-        let watcher = Watcher { id, stream, group, place, next, behind, slow, progress, quiet: true };
+        let watcher =
+            Watcher { id, stream, group, place, next, behind, slow, progress, quiet: true, needs_bytes: 0 };
         let number = self.watchers.insert(watcher);
         self.groups[group].watchers.push(number);
         self.streams[stream].by_id.insert(id, number);
@@ -418,7 +420,12 @@ impl WatchState {
     }
 
     pub(crate) fn next(&mut self, stream: usize) -> Next {
-        while let Some(ready) = self.streams[stream].ready.pop_front() {
+        // A watcher that finds no room is queued again, so that it holds up no other. One round must then be enough.
+        let mut left = self.streams[stream].ready.len();
+        while (left > 0 || !self.limits.unread.is_exceeded())
+            && let Some(ready) = self.streams[stream].ready.pop_front()
+        {
+            left = left.saturating_sub(1);
             let next = match ready {
                 Ready::Watcher(watcher) => self.take(watcher),
                 Ready::Bookmark(revision) => self.bookmark(stream, revision),
@@ -428,17 +435,15 @@ impl WatchState {
                 return next;
             }
         }
-        Next::Wait
+        if self.streams[stream].ready.is_empty() { Next::Wait } else { Next::NoRoom }
     }
 
     fn take(&mut self, number: usize) -> Option<Next> {
-        let Watcher { group, next, stream, .. } = self.watchers[number];
-        let group = &self.groups[group];
-        if self.limits.unread.is_exceeded() && (next <= group.floor || group.has_more_than(next, SMALL_BYTES))
-        {
-            self.streams[stream].ready.push_front(Ready::Watcher(number));
-            return Some(Next::NoRoom);
+        let Watcher { group, next, needs_bytes, .. } = self.watchers[number];
+        if self.defers(number, needs_bytes) {
+            return None;
         }
+        let group = &self.groups[group];
         if next <= group.floor {
             let catch_up = CatchUp { watcher: number, subject: group.subject.clone(), after: next - 1 };
             self.set_slow(number, true);
@@ -448,9 +453,22 @@ impl WatchState {
         self.given(number, events, cut.unwrap_or(self.revision)).map(Next::Deliver)
     }
 
-    /// Records that the watcher has everything up to this revision. If there is more, the watcher
-    /// is queued again.
+    /// Queues the watcher again if there is no room for a response of this size.
+    fn defers(&mut self, number: usize, bytes: usize) -> bool {
+        let (watcher, has_room) = (&mut self.watchers[number], self.limits.unread.has_room_for(bytes));
+        watcher.needs_bytes = if has_room { 0 } else { bytes };
+        if !has_room {
+            self.streams[watcher.stream].ready.push_back(Ready::Watcher(number));
+        }
+        !has_room
+    }
+
+    /// Records that the watcher has everything up to this revision, unless these events find no room. If there is more,
+    /// the watcher is queued again.
     pub(crate) fn given(&mut self, number: usize, events: Vec<Bytes>, upto: Revision) -> Option<Delivery> {
+        if self.limits.unread.is_exceeded() && self.defers(number, events.iter().map(Bytes::len).sum()) {
+            return None;
+        }
         let watcher = &mut self.watchers[number];
         watcher.next = watcher.next.max(upto + 1);
         let (id, group, next) = (watcher.id, watcher.group, watcher.next);

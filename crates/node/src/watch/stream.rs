@@ -8,8 +8,10 @@ use tokio::sync::Notify;
 use tokio::time::{Interval, MissedTickBehavior, interval_at};
 
 use super::event::Encoded;
+use super::previous::{self, Previous};
 use super::state::{CatchUp, Next};
 use super::{CreatedWatch, Delivery, Hub, RefusedWatch, Subject, WatchEndReason, WatchSpec};
+use crate::budget::{ROOM_CHECK_INTERVAL, SMALL_BYTES};
 use bellwether_base::types::Revision;
 use bellwether_store::{HistoryRow, ReadError};
 
@@ -20,12 +22,14 @@ pub struct WatchStream {
     wake: Arc<Notify>,
     /// Runs as soon as a watch of this stream wants progress reports.
     ticks: Option<Interval>,
+    /// The last response was long, and others were waiting for room.
+    must_give_way: bool,
 }
 
 impl WatchStream {
     pub(super) fn new(hub: Hub) -> Result<Self, RefusedWatch> {
         let (number, wake) = hub.inner.state.lock().open_stream()?;
-        Ok(Self { hub, number, wake, ticks: None })
+        Ok(Self { hub, number, wake, ticks: None, must_give_way: false })
     }
 
     pub fn create(&mut self, spec: WatchSpec) -> Result<CreatedWatch, RefusedWatch> {
@@ -85,12 +89,19 @@ impl WatchStream {
     /// Returns the next message for one of the watches, or for all. Cancel-safe: nothing is lost if
     /// the future is dropped.
     pub async fn next(&mut self) -> Result<Delivery, WatchEndReason> {
+        // This stream would always be the first to find the room that its own client has just made.
+        if std::mem::take(&mut self.must_give_way) {
+            Box::pin(tokio::time::sleep(2 * ROOM_CHECK_INTERVAL)).await;
+        }
         loop {
             match self.step()? {
-                StreamStep::Deliver(delivery) => return Ok(delivery),
+                StreamStep::Deliver(delivery) => {
+                    self.must_give_way = self.hub.limits().unread.has_waiters() && is_long(&delivery);
+                    return Ok(delivery);
+                }
                 // The page of history had no event for the watcher. Let other tasks run before the next page.
                 StreamStep::Again => tokio::task::yield_now().await,
-                StreamStep::NoRoom => self.hub.limits().unread.room().await,
+                StreamStep::NoRoom => Box::pin(self.hub.limits().unread.wait()).await,
                 StreamStep::Wait => tokio::select! { biased;
                     () = self.wake.notified() => {}
                     () = ticked(self.ticks.as_mut()) => self.hub.inner.state.lock().tick(self.number),
@@ -135,13 +146,16 @@ impl WatchStream {
         let history = inner.store.history(page.after, inner.limits.catch_up_page)?;
         let wanted = history.rows.iter().filter(|row| page.subject.wants(&row.change));
         let wanted: Vec<&HistoryRow> = wanted.collect();
-        let previous = match page.subject.previous {
-            true => inner.store.replaced(&wanted)?,
-            false => vec![None; wanted.len()],
+        let Previous { values, cut } = match page.subject.previous {
+            true => {
+                let (page_bytes, max_bytes) = (inner.limits.catch_up_page.bytes, inner.limits.previous_bytes);
+                previous::read(&wanted, page_bytes, max_bytes, |rows| inner.store.replaced(rows))?
+            }
+            false => Previous { values: vec![None; wanted.len()], cut: None },
         };
-        let rows = wanted.iter().zip(previous);
+        let rows = wanted.iter().zip(values);
         let events = rows.map(|(row, previous)| Encoded::new(&row.change, previous).bytes).collect();
-        Ok((events, history.upto))
+        Ok((events, cut.unwrap_or(history.upto)))
     }
 }
 
@@ -156,6 +170,10 @@ pub(super) enum StreamStep {
     Again,
     NoRoom,
     Wait,
+}
+
+fn is_long(delivery: &Delivery) -> bool {
+    matches!(delivery, Delivery::Events { events, .. } if events.iter().map(Bytes::len).sum::<usize>() > SMALL_BYTES)
 }
 
 async fn ticked(ticks: Option<&mut Interval>) {

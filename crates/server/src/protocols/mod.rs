@@ -31,6 +31,7 @@ pub(crate) struct Protocols {
     /// ([`bellwether_http::Api::is_for_a_key`]) and calls of etcd's KV service ([`bellwether_etcd::Direct::takes`]).
     pub keys: bellwether_http::Api,
     pub kv: bellwether_etcd::Direct,
+    pub budgets: Arc<Budgets>,
     origins: Origins,
     hosts: Hosts,
     /// It names no user and no connection.
@@ -58,8 +59,14 @@ impl Protocols {
             budgets.clone(),
             &mut registry,
         );
-        let keys =
-            bellwether_http::Api::new(session.clone(), admission, long_calls, long_reads, budgets, registry);
+        let keys = bellwether_http::Api::new(
+            session.clone(),
+            admission,
+            long_calls,
+            long_reads,
+            budgets.clone(),
+            registry,
+        );
 
         // Plain HTTP is the fallback instead of one route for each path. So 404, 405 and CORS have one place, and
         // keys come from the raw path, which axum would decode into new memory.
@@ -75,6 +82,7 @@ impl Protocols {
             router,
             keys,
             kv,
+            budgets,
             origins: Origins::of(node.config()),
             hosts: Hosts::of(node.config()),
             session,

@@ -12,12 +12,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use axum::body::Bytes;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::preface::ConnectionKind;
-use bellwether_api::limits::{Limits, UNREAD_TIMEOUT_WHEN_FULL};
+use bellwether_api::limits::Limits;
+use bellwether_node::SMALL_BYTES;
 
 /// A connection that takes fewer bytes between two checks gets nothing but pings and small replies.
 const MIN_READ_BYTES: usize = 4096;
@@ -30,6 +32,8 @@ pub(crate) enum TimeoutReason {
     Idle,
     SlowRequest,
     Unread,
+    /// It has stopped reading while others wait for the memory of its reply.
+    Stalled,
 }
 
 impl TimeoutReason {
@@ -39,7 +43,7 @@ impl TimeoutReason {
             TimeoutReason::SlowHead => "slow_head",
             TimeoutReason::Idle => "idle_connection",
             TimeoutReason::SlowRequest => "slow_request",
-            TimeoutReason::Unread => "unread_stream",
+            TimeoutReason::Unread | TimeoutReason::Stalled => "unread_stream",
         }
     }
 
@@ -98,6 +102,8 @@ pub(crate) struct Activity {
     is_peer_check_due: AtomicBool,
     /// The bytes that were sent since the last check.
     sent: AtomicUsize,
+    /// Each long part of a reply has a clone until it is sent.
+    unsent: Arc<()>,
 }
 
 /// The events of one connection and their times. The rules for deadlines depend on nothing else.
@@ -129,6 +135,7 @@ impl Activity {
             closing: draining.child_token(),
             is_peer_check_due: AtomicBool::new(false),
             sent: AtomicUsize::new(0),
+            unsent: Arc::default(),
         })
     }
 
@@ -188,8 +195,8 @@ impl Activity {
     }
 
     /// Returns when to check again, or the reason to cut the connection off now. At the limit of connections
-    /// (`full`), idle connections are closed earlier. While other streams wait for memory (`has_too_many_unread`), so
-    /// are those that have stopped reading.
+    /// (`full`), idle connections are closed earlier. While other clients wait for memory (`has_too_many_unread`), so
+    /// are those that have stopped reading a long reply.
     pub(crate) fn check(
         &self,
         limits: &Limits,
@@ -197,13 +204,14 @@ impl Activity {
         has_too_many_unread: bool,
     ) -> Result<Instant, TimeoutReason> {
         self.is_peer_check_due.store(true, Ordering::Relaxed);
-        let (deadlines, now) = (self.deadlines.lock(), Instant::now());
+        let deadlines = self.deadlines.lock();
+        // The beginning of a new reply fits into the buffers, so it counts as being read.
         let is_reading = self.sent.swap(0, Ordering::Relaxed) >= MIN_READ_BYTES;
-        let is_overdue = |since| since + UNREAD_TIMEOUT_WHEN_FULL <= now;
-        if has_too_many_unread && !is_reading && deadlines.unread_since().is_some_and(is_overdue) {
-            return Err(TimeoutReason::Unread);
+        if has_too_many_unread && !is_reading && Arc::strong_count(&self.unsent) > 1 && !deadlines.is_member()
+        {
+            return Err(TimeoutReason::Stalled);
         }
-        deadlines.check(now, limits, full)
+        deadlines.check(Instant::now(), limits, full)
     }
 
     pub(crate) fn note_sent(&self, bytes: usize) {
@@ -294,10 +302,6 @@ impl Deadlines {
         }
     }
 
-    fn unread_since(&self) -> Option<Instant> {
-        self.endless.values().filter_map(|unread| *unread.0.lock()).min()
-    }
-
     /// The time by which the current work must end, and the reason to cut the connection off then. `None`
     /// means no deadline.
     fn deadline(&self, limits: &Limits, full: bool) -> Option<(Instant, TimeoutReason)> {
@@ -305,7 +309,8 @@ impl Deadlines {
             .open
             .first_key_value()
             .map(|(_, began)| (*began + limits.max_request_duration, TimeoutReason::SlowRequest));
-        let unread = self.unread_since().map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
+        let unread = self.endless.values().filter_map(|unread| *unread.0.lock()).min();
+        let unread = unread.map(|since| (since + limits.unread_timeout, TimeoutReason::Unread));
         if let Some(first) = slow.into_iter().chain(unread).min_by_key(|(at, _)| *at) {
             return Some(first);
         }
@@ -359,6 +364,14 @@ impl Guard {
         }
     }
 
+    /// Returns the same part of the reply. If it is long, the connection knows for how long it is unsent.
+    pub(crate) fn track(&self, part: Bytes) -> Bytes {
+        if part.len() <= SMALL_BYTES {
+            return part;
+        }
+        Bytes::from_owner(UnsentPart { part, _unsent: self.activity.unsent.clone() })
+    }
+
     /// Whether the reply may last as long as the client reads it.
     pub(crate) fn is_stream(&self) -> bool {
         self.unread.is_some()
@@ -376,6 +389,17 @@ impl Guard {
         if let Some(unread) = &self.unread {
             *unread.0.lock() = Some(Instant::now());
         }
+    }
+}
+
+struct UnsentPart {
+    part: Bytes,
+    _unsent: Arc<()>,
+}
+
+impl AsRef<[u8]> for UnsentPart {
+    fn as_ref(&self) -> &[u8] {
+        &self.part
     }
 }
 

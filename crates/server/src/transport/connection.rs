@@ -198,6 +198,9 @@ async fn under_deadlines<A: Application, T>(
                     return tokio::time::timeout(FLUSH_TIMEOUT, work.as_mut()).await.ok();
                 }
                 Err(cut) => {
+                    if cut == TimeoutReason::Stalled {
+                        tracing::warn!("Closed the connection of a client that has stopped reading, because other clients wait for the memory of its replies");
+                    }
                     if cut.is_refusal() {
                         server.metrics.refuse(cut.as_str());
                     }

@@ -46,8 +46,8 @@ fn builder(limits: &Limits, is_member: bool) -> h2::server::Builder {
     };
     let mut builder = h2::server::Builder::new();
     builder
-        .initial_window_size(limits::H2_STREAM_WINDOW_BYTES * scale)
-        .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_BYTES * scale)
+        .initial_window_size(limits::H2_STREAM_WINDOW_FRAMES * frame_bytes * scale)
+        .initial_connection_window_size(limits::H2_CONNECTION_WINDOW_FRAMES * frame_bytes * scale)
         .data_frame_budget(limits::H2_SMALL_FRAMES_BYTES)
         .max_frame_size(frame_bytes)
         .max_concurrent_streams(limits.max_streams + limits::H2_REFUSED_STREAMS)

@@ -77,6 +77,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// The time between two warnings about the limit of connections, so that clients cannot flood the log.
 const FULL_WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
+const LIMIT_ADVICE: &str =
+    ". Unless BELLWETHER_MAX_CONNECTIONS is set, a low memory limit lowers their number";
+
 /// The two phases of a server's shutdown.
 #[derive(Default)]
 struct Shutdown {
@@ -115,7 +118,7 @@ pub trait Application: Send + Sync + 'static {
         false
     }
 
-    /// Whether long messages of streams wait, because clients have not read the earlier ones.
+    /// Whether long replies wait, because other clients have not read theirs.
     fn has_too_many_unread(&self) -> bool {
         false
     }
@@ -323,10 +326,10 @@ impl Connections {
         *warned_at = Some(Instant::now());
         match refusal {
             Exhausted::Node => {
-                tracing::warn!(%address, "Refusing new clients: all {limit} connections are in use")
+                tracing::warn!(%address, "Refusing new clients: all {limit} connections are in use{LIMIT_ADVICE}")
             }
             Exhausted::Client => tracing::warn!(
-                "Refusing new connections from {}: it has its share of the {limit} connections",
+                "Refusing new connections from {}: it has its share of the {limit} connections{LIMIT_ADVICE}",
                 address.ip().to_canonical()
             ),
         }

@@ -44,11 +44,10 @@ impl HttpBody for TrackedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         // hyper and h2 ask for a frame only when the client has room for more.
         self.guard.asked_for_more();
-        let frame = Pin::new(&mut self.body).poll_frame(cx);
-        if let Poll::Ready(Some(Ok(_))) = frame {
+        Pin::new(&mut self.body).poll_frame(cx).map_ok(|frame| {
             self.guard.sent();
-        }
-        frame
+            frame.map_data(|part| self.guard.track(part))
+        })
     }
 
     fn is_end_stream(&self) -> bool {

@@ -47,6 +47,11 @@ impl Store {
         read(&self.inner.shared.state.read().times)
     }
 
+    /// The length of the key's newest value, or 0 if there is none.
+    pub fn value_len(&self, key: &[u8]) -> usize {
+        self.inner.shared.state.read().index.latest(key).map_or(0, |latest| latest.value_len as usize)
+    }
+
     /// Whether authentication is on.
     pub fn auth_enabled(&self) -> bool {
         self.auth_revision() != 0

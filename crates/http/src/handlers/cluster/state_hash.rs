@@ -15,7 +15,6 @@ pub(crate) struct HashReply {
 }
 
 pub(crate) async fn get(request: &Request<'_>) -> ApiResult {
-    let _permit = request.shared.hashes.acquire().await?;
     let (applied, hash) = request.session.state_hash().await?;
     let hash = blake3::Hash::from(hash).to_hex().to_string();
     let body = HashReply { applied: applied.map(|at| at.to_string()), hash };

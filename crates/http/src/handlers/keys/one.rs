@@ -41,12 +41,12 @@ pub(crate) async fn get(request: &mut Request<'_>) -> ApiResult {
             break (found, None);
         }
         // A long value waits for its turn below. If too many do, the request waits without it.
-        if !first_rows.is_exceeded() {
-            let held = first_rows.charge(found.value.len());
-            break (found, Some(held));
+        let bytes = found.value.len();
+        if first_rows.has_room_for(bytes) {
+            break (found, Some(first_rows.charge(bytes)));
         }
         drop(found);
-        first_rows.room().await;
+        first_rows.room_for(bytes).await;
     };
 
     let permit = request.long_reads().acquire_for(found.value.len()).await?;

@@ -505,8 +505,10 @@ pub(crate) async fn post(request: &Request<'_>, body: impl RequestBody) -> ApiRe
 
     let parsed = parse().await?;
     let need = Need::of_txn(request.session, &parsed.0, request.long_reads()).await;
-    let need =
-        need.ok_or_else(ApiError::reply_too_large)? + Need::of(KeysSize { keys: 0, bytes: body.len() });
+    if !need.fits(&request.session.config().memory) {
+        return Err(ApiError::reply_too_large());
+    }
+    let need = need + Need::of(KeysSize { keys: 0, bytes: body.len() });
     let budgets = &request.shared.budgets;
     let (_memory, (txn, ttls, asked)) = if let Some(memory) = budgets.with_quorum.try_reserve(need) {
         (memory, parsed)

@@ -260,9 +260,8 @@ impl WatchStream {
     async fn next(&mut self) -> Result<Vec<u8>, ApiError> {
         while let Some(read) = &mut self.initial_keys {
             self.long_reads.next_step().await;
-            if self.session.stream_budget().holds_up(read) {
-                self.session.stream_budget().room().await;
-            }
+            let unread = self.session.stream_budget();
+            unread.room_for(unread.needed_by(read)).await;
             let mut text = Vec::new();
             let has_more = read.step(|kv| sse::write(&mut text, "key", &Row::of(&kv, false)));
             if !has_more.map_err(|error| error.at(None))? {

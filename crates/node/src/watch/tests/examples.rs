@@ -225,6 +225,56 @@ async fn only_long_responses_wait_while_too_many_are_unread() {
 }
 
 #[tokio::test]
+async fn a_long_response_without_room_holds_up_no_other_watch() {
+    let unread = crate::Budget::new(0);
+    let mut fixture = Fixture::new();
+    let (hub, _) = hub(&fixture, Limits { unread: unread.clone(), ..Limits::default() });
+    let (held, long) = (unread.charge(crate::SMALL_BYTES + 1), "v".repeat(crate::SMALL_BYTES));
+    fixture.apply(vec![put("long", long.clone()), put("short", "1")]);
+
+    // Both read from the store.
+    let mut stream = hub.open_stream().expect("room");
+    for key in ["long", "short"] {
+        let subject = Subject { range: KeyRange::One(key.into()), ..everything() };
+        stream.create(spec(subject, Some(2))).expect("created");
+    }
+    assert_eq!(summarize(&take_all(&stream)), ["1"]);
+    drop(held);
+    assert_eq!(summarize(&take_all(&stream)), [long]);
+}
+
+#[tokio::test]
+async fn previous_values_come_in_pages_or_end_their_watch() {
+    const KEYS: usize = 20;
+    let page = bellwether_store::PageLimit { rows: 1000, bytes: 1000 };
+    let mut fixture = Fixture::new();
+    let limits = Limits { feed_page: page, catch_up_page: page, previous_bytes: 5000, ..Limits::default() };
+    let (hub, _) = hub(&fixture, limits);
+    let fill = || (0..KEYS).map(|key| put(format!("{key:02}"), "v".repeat(600))).collect();
+    let watch = |previous, start| {
+        let mut stream = hub.open_stream().expect("room");
+        stream.create(spec(Subject { previous, puts: false, ..everything() }, start)).expect("created");
+        stream
+    };
+    let deletions = |stream| summarize(&take_all(stream)).concat().matches('-').count();
+
+    // Together, their previous values exceed the limit.
+    let live = watch(true, None);
+    fixture.apply(fill());
+    fixture.apply((0..KEYS).map(|key| delete(format!("{key:02}"), "")).collect());
+    feed_all(&hub);
+    let late = watch(true, Some(2));
+    assert_eq!([deletions(&live), deletions(&late)], [KEYS; 2]);
+
+    let plain = watch(false, None);
+    fixture.apply(fill());
+    fixture.apply(vec![delete("0", "9")]);
+    feed_all(&hub);
+    assert_eq!(summarize(&take_all(&live)), [format!("compacted {}", fixture.store.revision() + 1)]);
+    assert_eq!(deletions(&plain), KEYS);
+}
+
+#[tokio::test]
 async fn a_slow_watcher_costs_no_memory_and_misses_nothing() {
     const CHANGES: usize = 2_000;
     let limits = Limits { window_bytes: 4_000, ..Limits::default() };

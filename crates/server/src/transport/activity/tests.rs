@@ -156,18 +156,21 @@ fn an_endless_reply_may_last_while_it_is_read() {
     assert_eq!(check(limits.max_request_duration), Err(TimeoutReason::SlowRequest));
 }
 
-#[tokio::test(start_paused = true)]
-async fn only_a_stalled_stream_makes_room_for_others() {
+#[test]
+fn only_a_stalled_long_reply_makes_room_for_others() {
     let activity = Activity::new(InflightRequests::default(), &CancellationToken::new());
     let check = |has_too_many_unread| activity.check(&Limits::default(), false, has_too_many_unread).err();
-    let watch = activity.begin(RequestKind::Endless);
-    watch.sent();
+    let reply = |bytes| activity.begin(RequestKind::Request).track(vec![0; bytes].into());
+    let _short = reply(SMALL_BYTES);
     assert_eq!(check(true), None);
-    tokio::time::advance(UNREAD_TIMEOUT_WHEN_FULL).await;
+
+    let long = reply(SMALL_BYTES + 1);
     assert_eq!(check(false), None);
     activity.note_sent(MIN_READ_BYTES);
     assert_eq!(check(true), None, "its link is only slow");
-    assert_eq!(check(true), Some(TimeoutReason::Unread));
+    assert_eq!(check(true), Some(TimeoutReason::Stalled));
+    drop(long);
+    assert_eq!(check(true), None);
 }
 
 #[test]
