@@ -9,11 +9,13 @@
 //! - `ui`: output, failures, help, prompts and completion;
 //! - `local`: the settings and directories of nodes on this machine;
 //! - `child`: runs a command of the user;
+//! - `group`: the keys that `run --group` writes and `rollout` reads;
 //! - `logging`: the log of a node.
 
 mod child;
 mod commands;
 mod connect;
+mod group;
 mod local;
 mod logging;
 mod ui;
@@ -28,7 +30,7 @@ pub use self::commands::docs;
 use self::commands::{
     alarm, apply, bench, certs, compact, del, doctor, du, elect, etcd, export, get, healthcheck, history,
     import, incr, lab, leader, lease, lock, login, ls, man, member, node, put, recover, register, resolve,
-    revert, run, serve, snapshot, status, template, top, txn, up, upgrade, users, watch,
+    revert, rollout, run, serve, snapshot, status, template, top, txn, up, upgrade, users, watch,
 };
 pub use self::ui::complete::answer_shell;
 pub use self::ui::failure::{Exit, Failure, cannot};
@@ -104,6 +106,8 @@ enum Command {
     Template(template::Template),
     /// Run a command with the keys of folders as its environment
     Run(run::Run),
+    /// Show which instances of `run --group` have a release, or wait for all
+    Rollout(rollout::Rollout),
     /// Hold a lock while a command runs, or list the locks
     Lock(lock::Lock),
     /// Run a command only while this machine is the leader, or show the leader
@@ -219,6 +223,7 @@ impl Cli {
             Command::Apply(apply) => apply.run(),
             Command::Template(template) => template.run(),
             Command::Run(run) => run.run(),
+            Command::Rollout(rollout) => rollout.run(),
             Command::Lock(lock) => lock.run(),
             Command::Elect(elect) => elect.run(),
             Command::Register(register) => register.run(),

@@ -11,10 +11,12 @@
 
 pub(crate) mod check;
 pub(crate) mod hold;
+pub(crate) mod probe;
+mod service;
 mod signals;
 mod terminal;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
@@ -31,6 +33,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+pub(crate) use self::service::Service;
 pub(crate) use self::signals::Signals;
 use self::terminal::Terminal;
 use crate::cli::Failure;
@@ -40,8 +43,6 @@ use crate::cli::ui::output;
 pub(crate) const MAX_VARIABLE_BYTES: usize = 100 * 1024;
 /// The time between SIGTERM and SIGKILL for a command that holds no lease.
 const GRACE: Duration = Duration::from_secs(5);
-/// The least time for the processes that outlive the first one of a service, such as a server behind a shell script.
-const LEFTOVERS_GRACE: Duration = Duration::from_secs(30);
 /// A service that needs longer to stop gets a note.
 const SLOW_STOP: Duration = Duration::from_secs(5);
 /// The signals that only the first process of a service gets. The others are those of a terminal.
@@ -83,11 +84,21 @@ impl<'a> Job<'a> {
 }
 
 /// The way in which a command ended.
-pub(crate) enum End<Reason = Error> {
+pub(crate) enum End {
     /// The command exited by itself, with this exit code.
     Exited(u8),
     /// The command was stopped, for this reason.
-    Stopped(Reason),
+    Stopped(Error),
+}
+
+/// What ends a wait for a running command.
+pub(crate) enum Wake<T> {
+    /// Its first process has exited.
+    Exited(io::Result<ExitStatus>),
+    /// This process has got a signal that asks it to end. The command has not had it yet.
+    AskedToEnd(Signal),
+    /// The caller's future has returned.
+    Caller(T),
 }
 
 /// Runs a command to completion. When `stop` returns, the command gets SIGTERM, and its remaining processes get SIGKILL
@@ -99,75 +110,19 @@ pub(crate) async fn run(
     grace: Duration,
     time_left: impl FnOnce() -> Duration,
 ) -> Result<End, Failure> {
-    supervise(job, signals, stop, Stop::Required, grace, time_left).await
-}
-
-/// Runs a command until it exits, or stops it when `outdated` returns, so that the caller can start it again. If this
-/// process is asked to end, the command is never reported as stopped.
-pub(crate) async fn run_until_outdated<T>(
-    job: Job<'_>,
-    signals: &mut Signals,
-    outdated: impl Future<Output = T>,
-    stop_timeout: Duration,
-) -> Result<End<T>, Failure> {
-    // A short limit for restarts must not cut a stop short.
-    let grace = stop_timeout.max(LEFTOVERS_GRACE);
-    let end = supervise(job, signals, outdated, Stop::ForRestart, grace, || stop_timeout).await?;
-    Ok(match (end, signals.final_exit_code()) {
-        (End::Stopped(_), Some(code)) => End::Exited(code),
-        (end, _) => end,
-    })
-}
-
-#[derive(PartialEq, Eq)]
-enum Stop {
-    Required,
-    /// A command that a signal has asked to end is left alone, however long it takes.
-    ForRestart,
-}
-
-async fn supervise<T>(
-    job: Job<'_>,
-    signals: &mut Signals,
-    stop: impl Future<Output = T>,
-    kind: Stop,
-    grace: Duration,
-    time_left: impl FnOnce() -> Duration,
-) -> Result<End<T>, Failure> {
-    let terminal = Terminal::open();
-    if terminal.is_some() {
-        signals.add(&[Signal::TSTP, Signal::CHILD])?;
-    }
-    if job.is_service {
-        signals.add(&[Signal::WINCH])?;
-    }
-    let mut running = RunningJob::start(job, terminal, grace)?;
-
+    let mut running = RunningJob::start(job, signals, grace)?;
     let mut stop = std::pin::pin!(stop);
     let end = loop {
-        tokio::select! {
-            biased;
-            status = running.wait() => break Ok(status),
-            signal = signals.next() => running.handle_signal(signal),
-            reason = &mut stop, if kind == Stop::Required || !running.is_asked_to_end => break Err(reason),
-            // A lock that expired during the pause is noticed first, so the command does not resume without it.
-            () = sleep(POLL_INTERVAL), if running.is_paused => running.resume(),
-        }
-    };
-
-    let end = match end {
-        Ok(status) => running.after_exit(status, grace).await.map(End::Exited),
-        Err(reason) => {
-            signals.record_during(running.terminate_all(grace.min(time_left().max(MIN_GRACE)))).await;
-            if let (true, Some(terminal)) = (running.take_terminal(), &running.terminal) {
-                terminal.restore_modes();
+        match running.next(signals, &mut stop).await {
+            Wake::Exited(status) => break running.after_exit(status, grace).await.map(End::Exited),
+            Wake::AskedToEnd(signal) => running.ask_to_end(signal),
+            Wake::Caller(reason) => {
+                running.stop(signals, grace.min(time_left().max(MIN_GRACE))).await;
+                break Ok(End::Stopped(reason));
             }
-            Ok(End::Stopped(reason))
         }
     };
-    if let Some(guard) = running.guard {
-        guard.dismiss();
-    }
+    running.dismiss_guard();
     end
 }
 
@@ -195,6 +150,18 @@ pub(crate) async fn run_to_exit(job: Job<'_>, signals: &mut Signals) -> Result<(
     }
 }
 
+fn command_in_own_group(program: &OsStr, env: &[(&str, Option<OsString>)]) -> Command {
+    let mut command = Command::new(program);
+    command.process_group(0);
+    for (name, value) in CLUSTER.get().into_iter().flatten().chain(env) {
+        match value {
+            Some(value) => command.env(name, value),
+            None => command.env_remove(name),
+        };
+    }
+    command
+}
+
 struct RunningJob {
     child: Child,
     /// The id of the command's first process, and of its group.
@@ -217,16 +184,18 @@ struct RunningJob {
 }
 
 impl RunningJob {
-    fn start(job: Job<'_>, terminal: Option<Terminal>, grace: Duration) -> Result<Self, Failure> {
-        let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
-        let mut command = Command::new(program);
-        command.args(args).process_group(0);
-        for (name, value) in CLUSTER.get().into_iter().flatten().chain(&job.env) {
-            match value {
-                Some(value) => command.env(name, value),
-                None => command.env_remove(name),
-            };
+    fn start(job: Job<'_>, signals: &mut Signals, grace: Duration) -> Result<Self, Failure> {
+        let terminal = Terminal::open();
+        if terminal.is_some() {
+            signals.add(&[Signal::TSTP, Signal::CHILD])?;
         }
+        if job.is_service {
+            signals.add(&[Signal::WINCH])?;
+        }
+
+        let (program, args) = job.command.split_first().ok_or_else(|| Failure::usage("no command given"))?;
+        let mut command = command_in_own_group(program, &job.env);
+        command.args(args);
         if job.input.is_some() {
             command.stdin(Stdio::piped());
         }
@@ -277,6 +246,38 @@ impl RunningJob {
             running.resume();
         }
         Ok(running)
+    }
+
+    /// Passes signals on, until the caller has something to decide.
+    async fn next<T>(&mut self, signals: &mut Signals, caller: impl Future<Output = T>) -> Wake<T> {
+        let mut caller = std::pin::pin!(caller);
+        loop {
+            tokio::select! {
+                biased;
+                status = self.wait() => return Wake::Exited(status),
+                signal = signals.next() => match signal {
+                    Signal::TERM | Signal::INT | Signal::QUIT => return Wake::AskedToEnd(signal),
+                    _ => self.handle_signal(signal),
+                },
+                result = &mut caller => return Wake::Caller(result),
+                // A lock that expired during the pause is noticed first, so the command does not resume without it.
+                () = sleep(POLL_INTERVAL), if self.is_paused => self.resume(),
+            }
+        }
+    }
+
+    /// Ends all processes of the command, and takes the terminal back.
+    async fn stop(&mut self, signals: &mut Signals, grace: Duration) {
+        signals.record_during(self.terminate_all(grace)).await;
+        if let (true, Some(terminal)) = (self.take_terminal(), &self.terminal) {
+            terminal.restore_modes();
+        }
+    }
+
+    fn dismiss_guard(self) {
+        if let Some(guard) = self.guard {
+            guard.dismiss();
+        }
     }
 
     /// Waits for the first process. A shell that traps SIGTERM waits for its server, which has not had the signal, and

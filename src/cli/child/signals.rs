@@ -95,19 +95,19 @@ impl Signals {
     }
 
     /// Completes `work`, and only records the signals that come meanwhile.
-    pub(super) async fn record_during(&mut self, work: impl Future<Output = ()>) {
+    pub(crate) async fn record_during<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = std::pin::pin!(work);
         loop {
             tokio::select! {
                 biased;
                 _ = self.next() => {}
-                () = &mut work => return,
+                result = &mut work => return result,
             }
         }
     }
 
     /// The exit code for the first signal other than SIGHUP that has asked this process to end.
-    pub(super) fn final_exit_code(&self) -> Option<u8> {
+    pub(crate) fn final_exit_code(&self) -> Option<u8> {
         self.final_end.map(|signal| exit_code(signal.as_raw()))
     }
 

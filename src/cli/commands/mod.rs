@@ -31,6 +31,7 @@ pub(crate) mod recover;
 pub(crate) mod register;
 pub(crate) mod resolve;
 pub(crate) mod revert;
+pub(crate) mod rollout;
 pub(crate) mod run;
 pub(crate) mod serve;
 pub(crate) mod snapshot;

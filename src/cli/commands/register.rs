@@ -1,16 +1,13 @@
 //! `bellwether register`: keeps a key for as long as a command runs.
 
-use std::convert::Infallible;
 use std::ffi::OsString;
 use std::time::Duration;
-
-use bellwether_client::Registration;
 
 use crate::cli::Failure;
 use crate::cli::child::{self, Job, Signals};
 use crate::cli::connect::endpoints::{self, Endpoints};
 use crate::cli::connect::follow::StartArgs;
-use crate::cli::ui::output;
+use crate::cli::connect::registration;
 use crate::cli::ui::value::KindArgs;
 
 const EXAMPLES: &str = "\
@@ -70,7 +67,7 @@ impl Register {
             };
             let end = tokio::select! {
                 end = self.work(&mut signals) => end,
-                never = report(&mut registration, &self.key) => match never {},
+                never = registration::report(&mut registration, &self.key) => match never {},
             };
             registration.end().await;
             end
@@ -82,14 +79,5 @@ impl Register {
             return Err(signals.terminated().await);
         }
         child::run_to_exit(Job::service(&self.command, Vec::new()), signals).await
-    }
-}
-
-async fn report(registration: &mut Registration, key: &str) -> Infallible {
-    loop {
-        match registration.changed().await {
-            Some(error) => output::note(format_args!("{key:?} is not registered: {error}")),
-            None => output::note(format_args!("{key:?} is registered again")),
-        }
     }
 }

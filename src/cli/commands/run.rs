@@ -1,36 +1,44 @@
 //! `bellwether run`: starts a program with the keys of folders as its environment, and again when they change.
+//!
+//! `source` reads the folders, and `variables` makes an environment of them. `instance` decides when the program is
+//! restarted, and `driver` does it, with `member` for the requests to a group.
 
+mod driver;
+mod instance;
+mod member;
+mod permissions;
+mod source;
 mod variables;
 
 use std::ffi::OsString;
-use std::future::pending;
 use std::time::Duration;
 
-use bellwether_client::internal::{jittered, should_retry};
-use bellwether_client::{Client, Error};
-use tokio::time::sleep;
+use bellwether_client::Value;
+use bellwether_client::internal::encode_key;
 
-use self::variables::{Folder, Naming, Variables};
+use self::driver::{Context, Driver};
+use self::member::Member;
+use self::source::Source;
+use self::variables::{Naming, Variables};
 use crate::cli::Failure;
-use crate::cli::child::{self, End, Job, Signals};
+use crate::cli::child::Signals;
 use crate::cli::connect::endpoints::{self, Endpoints, LocalArgs};
-use crate::cli::connect::follow::{DebounceArgs, Outage, StartArgs};
-use crate::cli::connect::reads::{FolderReader, Keys, Role, folder_prefix, next_change};
+use crate::cli::connect::follow::{DebounceArgs, StartArgs};
+use crate::cli::connect::reads::folder_prefix;
+use crate::cli::group::Group;
+use crate::cli::ui::value::KindArgs;
 use crate::cli::ui::{complete, output};
-
-/// The pause before the next attempt, when no node responds.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// The pause after an error that lasts until somebody corrects it, such as a refused login.
-const REFUSAL_INTERVAL: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
 Examples:
   bellwether run config/web/ -- ./server                  start it with DB_HOST from db/host
   bellwether run config/base/ config/web/ -- ./server     later folders win
   bellwether run config/web/ --watch -- ./server          restart it after each release
+  bellwether run config/web/ --watch --group web --ready 'curl -fs localhost:8080/health' -- ./server
+                                                          restart one instance at a time
 
 The variables are named as by `bellwether export --output env`, and replace inherited ones. All are those of one \
-revision. A key with null gives no variable. Locks, heartbeats and other keys with a lease are left out, unless they \
+revision, which is in BELLWETHER_REVISION. A key with null gives no variable. Locks, heartbeats and other keys with a lease are left out, unless they \
 have replaced a setting, as a hotfix with --ttl does.
 
 The command never starts without its variables. These are refused: an empty folder, two keys of a folder with one \
@@ -38,13 +46,19 @@ name, a value that is not text or is longer than 100 KiB, and, without --allow, 
 as PATH, LD_PRELOAD and NODE_OPTIONS.
 
 With --watch, a change of a variable stops the command with SIGTERM, and then starts it again. During an outage, and \
-after a change that is refused, it keeps running with the variables that it has.
+after a change that is refused, it keeps running with the variables that it has. If the command fails within \
+10 s after a restart, or is not ready in time, it is tried once more, and then gets its previous variables until the \
+next change.
+
+The instances of a --group restart one at a time. If one fails, the others keep their variables until the folders \
+change again. `bellwether rollout` shows the instances, and waits for them.
 
 SIGTERM, SIGHUP, SIGUSR1, SIGUSR2 and SIGWINCH are passed to the command's first process. The others get SIGTERM once \
-that has ended. When the command ends by itself, `bellwether run` exits with its exit code.";
+that has ended. When the command ends by itself at any other time, or with code 0, `bellwether run` exits with its exit code.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
+#[command(mut_arg("string", |flag| flag.requires("register")), mut_arg("raw", |flag| flag.requires("register")))]
 pub(crate) struct Run {
     /// The folders with the variables, such as config/web/
     #[arg(required = true, value_name = "FOLDER", value_parser = folder, add = complete::keys())]
@@ -57,6 +71,30 @@ pub(crate) struct Run {
     /// At a restart, send SIGKILL if the command has not ended this long after SIGTERM
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = endpoints::duration)]
     stop_timeout: Duration,
+
+    /// A start is good once this shell command succeeds. It gets the same variables, and is repeated until then.
+    /// Without it, the command is ready when it has run for 10 s
+    #[arg(long, value_name = "COMMAND")]
+    ready: Option<OsString>,
+
+    /// A start has failed if it is not ready after this time
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = endpoints::duration, requires = "ready")]
+    ready_timeout: Duration,
+
+    /// Take turns with the other instances of this group, such as prod/web
+    #[arg(long, value_name = "NAME", value_parser = Group::parse, requires = "watch")]
+    group: Option<Group>,
+
+    /// Keep this key while the command is ready, as `bellwether register` does. VALUE is JSON
+    #[arg(long, num_args = 2, value_names = ["KEY", "VALUE"], action = clap::ArgAction::Set, allow_negative_numbers = true)]
+    register: Vec<String>,
+
+    #[command(flatten)]
+    kind: KindArgs,
+
+    /// Before a stop, delete the key of --register this much earlier, so that a load balancer can notice it
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = endpoints::duration_or_zero, requires = "register")]
+    drain: Duration,
 
     #[command(flatten)]
     naming: Naming,
@@ -92,132 +130,45 @@ fn note_left_out(variables: &Variables) {
     }
 }
 
-/// The folders at one revision.
-struct State {
-    keys: Keys,
-    folders: Vec<Folder>,
-}
-
-impl State {
-    /// Differs after each change of a setting, but not when a lock or a heartbeat in a folder changes.
-    fn release(&self) -> (usize, Option<u64>) {
-        let settings =
-            self.folders.iter().flat_map(|folder| &folder.keys).filter(|(_, role)| *role == Role::Setting);
-        (settings.clone().count(), settings.map(|(entry, _)| entry.revision).max())
-    }
-}
-
-/// Reads the folders of a run, again and again.
-struct Source<'a> {
-    run: &'a Run,
-    client: &'a Client,
-    reader: FolderReader,
-}
-
 impl Run {
     pub(crate) fn run(self) -> Result<(), Failure> {
         if self.debounce.is_set() && !self.watch {
             return Err(Failure::usage("--debounce needs --watch"));
         }
+        // That is what remains of `--ready "$CHECK"` if the variable is not set.
+        if self.ready.as_ref().is_some_and(|script| script.to_string_lossy().trim().is_empty()) {
+            return Err(Failure::usage("--ready is empty, so it would accept every start"));
+        }
+        let registration = self.registration()?;
         let client = self.local.client(&self.endpoints)?;
+        let writer = client.of(client.endpoints())?;
+
         endpoints::block_on(async {
             let mut signals = Signals::listen()?;
-            let mut source = Source { run: &self, client: &client, reader: FolderReader::default() };
-            let first = self.start.begin(async || source.read(None).await);
-            let mut state = signals.unless_terminated(first).await??;
-            let mut variables = Variables::of(&state.folders, &self.naming)?;
-            note_left_out(&variables);
-            loop {
-                let job = Job::service(&self.command, variables.for_job());
-                let next = source.next_variables(&mut state, &variables);
-                variables =
-                    match child::run_until_outdated(job, &mut signals, next, self.stop_timeout).await? {
-                        End::Exited(0) => return Ok(()),
-                        End::Exited(code) => return Err(Failure::passed(code)),
-                        End::Stopped(next) => source.newest_variables(&mut state).await.unwrap_or(next),
-                    };
-            }
+            let source = Source::new(&self, &client);
+            let first = self.start.begin(async || source.read(&client, None).await);
+            let snapshot = signals.unless_terminated(first).await??;
+            let config = source.config(&snapshot)?;
+            signals.unless_terminated(permissions::check(&self, &writer)).await??;
+            note_left_out(&config.variables);
+
+            let member = self.group.as_ref().map(|group| Member::new(group, &writer));
+            let context = Context {
+                run: &self,
+                client: &client,
+                writer: &writer,
+                source: &source,
+                member: member.as_ref(),
+                registration: registration.as_ref(),
+            };
+            Driver::new(context, snapshot, config).run(&mut signals).await
         })
     }
-}
 
-impl Source<'_> {
-    async fn read(&mut self, min_revision: Option<u64>) -> Result<State, Error> {
-        let mut state = State { keys: Keys { min_revision, ..Keys::default() }, folders: Vec::new() };
-        for prefix in &self.run.folders {
-            let keys = self.reader.read(self.client, &mut state.keys, prefix).await?;
-            state.folders.push(Folder { prefix: prefix.clone(), keys });
-        }
-        Ok(state)
-    }
-
-    /// The program may have taken seconds to stop, in which a bad release was undone. It is down, so this does not wait
-    /// for the cluster.
-    async fn newest_variables(&mut self, state: &mut State) -> Option<Variables> {
-        let newest = tokio::time::timeout(Duration::from_millis(500), self.read(state.keys.revision))
-            .await
-            .ok()?
-            .ok()?;
-        let variables = Variables::of(&newest.folders, &self.run.naming).ok()?;
-        *state = newest;
-        Some(variables)
-    }
-
-    /// Waits for variables that the program should get instead of `present`. No error ends this wait, because that
-    /// would end the program.
-    async fn next_variables(&mut self, state: &mut State, present: &Variables) -> Variables {
-        if !self.run.watch {
-            return pending().await;
-        }
-        let mut reported = None;
-        loop {
-            *state = self.next_state(&state.keys).await;
-            let revision = state.keys.revision.expect("a folder was read");
-            match Variables::of(&state.folders, &self.run.naming) {
-                Ok(next) if next.has_values_of(present) => reported = None,
-                Ok(next) => {
-                    let names = present.changed_names(&next);
-                    output::note(format_args!(
-                        "restarting the command for revision {revision}: {names} changed"
-                    ));
-                    return next;
-                }
-                Err(failure) => {
-                    let refusal = Some((state.release(), failure.to_string()));
-                    if reported != refusal {
-                        output::note(format_args!(
-                            "warning: the command keeps its variables, and a new start would fail, because those of revision {revision} are refused: {failure}"
-                        ));
-                    }
-                    reported = refusal;
-                }
-            }
-        }
-    }
-
-    /// Reads the folders again, as soon as they have changed.
-    async fn next_state(&mut self, known: &Keys) -> State {
-        let client = self.client;
-        let (mut outage, mut has_history) = (Outage::default(), true);
-        loop {
-            let changed =
-                if has_history { next_change(client, known, &self.run.debounce).await } else { Ok(()) };
-            let read = match changed {
-                // A node that is behind must not take the program back, but a restored cluster may.
-                Ok(()) => self.read(known.revision.filter(|_| has_history)).await,
-                Err(error) => Err(error),
-            };
-            let error = match read {
-                Ok(state) => return state,
-                Err(Error::Compacted { .. }) if has_history => {
-                    has_history = false;
-                    continue;
-                }
-                Err(error) => error,
-            };
-            outage.note_with(&error, "the command keeps running with its variables");
-            sleep(jittered(if should_retry(client, &error) { RETRY_INTERVAL } else { REFUSAL_INTERVAL }))
-                .await;
-        }
+    /// The key is written only once the program is ready, but a mistake in it must show at once.
+    fn registration(&self) -> Result<Option<(String, Value)>, Failure> {
+        let [key, value] = &self.register[..] else { return Ok(None) };
+        encode_key(key).map_err(|error| Failure::usage(format!("--register: {error}")))?;
+        Ok(Some((key.clone(), self.kind.value(value.clone().into_bytes())?)))
     }
 }

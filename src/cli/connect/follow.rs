@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use bellwether_client::Error;
-use bellwether_client::internal::jittered;
+use bellwether_client::internal::{jittered, should_retry};
+use bellwether_client::{Client, Error};
 use tokio::time::Instant;
 
 use crate::cli::connect::endpoints;
@@ -17,6 +17,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_DEBOUNCES: u32 = 10;
 /// The pause between two attempts to reach a cluster that is not up yet.
 const START_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause before the next attempt, when no node responds.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after an error that lasts until somebody corrects it, such as a refused login.
+const REFUSAL_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct StartArgs {
@@ -64,6 +68,8 @@ pub(crate) struct DebounceArgs {
 }
 
 impl DebounceArgs {
+    pub(crate) const NONE: Self = Self { debounce: None };
+
     pub(crate) fn is_set(&self) -> bool {
         self.debounce.is_some()
     }
@@ -86,6 +92,12 @@ impl Debounce {
         let left = self.latest.checked_duration_since(Instant::now())?;
         tokio::time::timeout(left.min(self.quiet), change).await.ok()
     }
+}
+
+/// Waits before a request is repeated that must succeed in the end.
+pub(crate) async fn pause_after(client: &Client, error: &Error) {
+    let pause = if should_retry(client, error) { RETRY_INTERVAL } else { REFUSAL_INTERVAL };
+    tokio::time::sleep(jittered(pause)).await;
 }
 
 /// Reports transient errors, without flooding the log.

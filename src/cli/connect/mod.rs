@@ -12,5 +12,6 @@ pub(crate) mod from;
 mod parent;
 pub(crate) mod ranges;
 pub(crate) mod reads;
+pub(crate) mod registration;
 pub(crate) mod revisions;
 pub(crate) mod source;

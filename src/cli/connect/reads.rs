@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bellwether_client::{Client, Error, KeyRange, KeyValue, ReadOptions};
 
 pub(crate) use self::changes::next_change;
-pub(crate) use self::settings::{FolderReader, Role};
+pub(crate) use self::settings::{Folder, FolderReader, Role};
 
 /// A read of one key, or of all keys with a prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

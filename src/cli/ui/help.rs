@@ -13,7 +13,7 @@ pub(crate) const CONNECTION: &str = "Connection";
 pub(crate) const GROUPS: [(&str, &[&str]); 8] = [
     ("Local cluster", &["up", "node", "lab"]),
     ("Keys", &["get", "put", "del", "ls", "incr", "txn", "watch", "history", "revert"]),
-    ("Files", &["apply", "import", "export", "template", "run"]),
+    ("Files", &["apply", "import", "export", "template", "run", "rollout"]),
     ("Coordination", &["lock", "elect", "register", "lease"]),
     ("Monitoring", &["status", "doctor", "top", "du", "alarm", "healthcheck", "bench"]),
     (

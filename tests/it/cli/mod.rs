@@ -11,6 +11,7 @@ mod named_cluster;
 mod one_revision;
 mod previews;
 pub mod revert;
+mod rollout;
 mod run;
 mod slips;
 mod template_tree;

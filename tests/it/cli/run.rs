@@ -20,7 +20,7 @@ fn start_server(user: &User, flags: &str) -> Child {
     user.start(&format!("exec bellwether run {flags} -- sh server 2> notes"))
 }
 
-async fn wait_until(user: &User, file: &str, text: &str) {
+pub(super) async fn wait_until(user: &User, file: &str, text: &str) {
     let has_text = async || user.read(file).contains(text).then_some(());
     let state = || format!("no {text:?} in {file}: {}{}", user.read("log"), user.read("notes"));
     eventually(WAIT_TIMEOUT, async || has_text().await.ok_or_else(state)).await;

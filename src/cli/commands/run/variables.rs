@@ -10,7 +10,7 @@ use bellwether_client::KeyValue;
 use bellwether_formats::{VariableNames, is_null, variable_name, variable_name_with_case};
 
 use crate::cli::child::MAX_VARIABLE_BYTES;
-use crate::cli::connect::reads::Role;
+use crate::cli::connect::reads::{Folder, Role};
 use crate::cli::{Exit, Failure};
 
 /// Three quarters of what a new process usually may get. The rest is for its arguments and the inherited variables.
@@ -49,16 +49,17 @@ pub(super) struct Naming {
     keep_case: bool,
 }
 
-/// The keys that were read in a folder.
-pub(super) struct Folder {
-    pub prefix: String,
-    pub keys: Vec<(KeyValue, Role)>,
-}
-
 pub(super) struct Variables {
     values: BTreeMap<String, String>,
     /// The keys that belong to running programs.
     pub left_out: Vec<String>,
+}
+
+/// Equal variables need no restart, whichever keys they come from.
+impl PartialEq for Variables {
+    fn eq(&self, other: &Self) -> bool {
+        self.values == other.values
+    }
 }
 
 impl Variables {
@@ -119,12 +120,9 @@ impl Variables {
         Ok(Self { values: variables, left_out })
     }
 
-    pub(super) fn has_values_of(&self, other: &Self) -> bool {
-        self.values == other.values
-    }
-
-    pub(super) fn for_job(&self) -> Vec<(&str, Option<OsString>)> {
-        self.values.iter().map(|(name, value)| (name.as_str(), Some(value.into()))).collect()
+    pub(super) fn for_job(&self, revision: u64) -> Vec<(&str, Option<OsString>)> {
+        let values = self.values.iter().map(|(name, value)| (name.as_str(), Some(value.into())));
+        values.chain([("BELLWETHER_REVISION", Some(revision.to_string().into()))]).collect()
     }
 
     /// The variables that differ, for a log. Their values may be secrets.

@@ -30,11 +30,18 @@ pub(crate) enum Role {
     Held,
 }
 
+/// The keys that were read in a folder.
+pub(crate) struct Folder {
+    pub prefix: String,
+    pub keys: Vec<(KeyValue, Role)>,
+}
+
 /// Remembers the keys of the last read of each folder. So a heartbeat costs no further requests, and a hotfix stays one
 /// after a compaction.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct FolderReader(BTreeMap<String, BTreeMap<Key, Known>>);
 
+#[derive(Clone)]
 struct Known {
     create_revision: u64,
     version: u64,
@@ -42,6 +49,20 @@ struct Known {
 }
 
 impl FolderReader {
+    /// As [`FolderReader::read`], for several folders.
+    pub(crate) async fn read_all(
+        &mut self,
+        client: &Client,
+        keys: &mut Keys,
+        prefixes: &[String],
+    ) -> Result<Vec<Folder>, Error> {
+        let mut folders = Vec::new();
+        for prefix in prefixes {
+            folders.push(Folder { prefix: prefix.clone(), keys: self.read(client, keys, prefix).await? });
+        }
+        Ok(folders)
+    }
+
     /// Reads a folder at the revision of `keys`, and adds it to them.
     pub(crate) async fn read(
         &mut self,

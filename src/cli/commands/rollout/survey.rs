@@ -1,0 +1,194 @@
+//! Reads groups and their folders at one revision, and compares what the instances say with what the folders hold.
+
+use std::collections::BTreeMap;
+
+use bellwether_client::{Client, Error, KeyValue};
+use serde::Serialize;
+
+use crate::cli::Failure;
+use crate::cli::connect::ranges::unless_denied;
+use crate::cli::connect::reads::{Call, FolderReader, Keys};
+use crate::cli::group::{Attempt, Group, Identity, Outcome, Record, Release, State, Status, missing_grants};
+use crate::cli::ui::output;
+
+pub(super) struct Survey {
+    pub prefix: String,
+    /// Everything that was read.
+    pub keys: Keys,
+    pub rows: Vec<Row>,
+    pub halts: Vec<Halt>,
+}
+
+impl Survey {
+    pub(super) fn find(&self, instance: &Identity) -> Option<&Row> {
+        self.rows.iter().find(|row| row.instance == *instance)
+    }
+}
+
+/// One instance.
+#[derive(Serialize)]
+pub(super) struct Row {
+    pub group: String,
+    #[serde(flatten)]
+    pub instance: Identity,
+    pub folders: Vec<String>,
+    pub read: u64,
+    pub runs: u64,
+    pub state: State,
+    pub reason: Option<String>,
+}
+
+impl Row {
+    pub(super) fn is_current(&self) -> bool {
+        self.state == State::Current
+    }
+
+    pub(super) fn name(&self) -> String {
+        output::cell(&format!("{} of {}", self.instance, self.group)).into_owned()
+    }
+
+    pub(super) fn state_name(&self) -> String {
+        format!("{:?}", self.state).to_lowercase()
+    }
+}
+
+pub(super) struct Halt {
+    pub group: Group,
+    pub attempt: Attempt,
+    pub key_revision: u64,
+}
+
+/// The keys of one group.
+#[derive(Default)]
+struct Records {
+    /// With the revision of its key.
+    attempt: Option<(Attempt, u64)>,
+    /// Each with the revision at which the instance has joined.
+    statuses: Vec<(Status, u64)>,
+}
+
+/// The present state of each list of folders.
+type Releases = BTreeMap<Vec<String>, Release>;
+
+pub(super) struct Surveyor<'a> {
+    client: &'a Client,
+    prefix: String,
+    reader: FolderReader,
+}
+
+impl<'a> Surveyor<'a> {
+    pub(super) fn new(client: &'a Client, prefix: String) -> Self {
+        Self { client, prefix, reader: FolderReader::default() }
+    }
+
+    /// The inner error is one that lasts.
+    pub(super) async fn read(&mut self) -> Result<Result<Survey, Failure>, Error> {
+        let mut keys = Keys::default();
+        let Some(entries) = unless_denied(keys.read(self.client, Call::List(self.prefix.clone())).await)?
+        else {
+            return Ok(Err(missing_grants("read", std::slice::from_ref(&self.prefix))));
+        };
+        let groups = match parse(&entries) {
+            Ok(groups) => groups,
+            Err(failure) => return Ok(Err(failure)),
+        };
+
+        let mut releases = Releases::new();
+        for prefixes in groups.values().flat_map(Records::releases).map(Release::prefixes) {
+            if releases.contains_key(&prefixes) {
+                continue;
+            }
+            let Some(folders) = unless_denied(self.reader.read_all(self.client, &mut keys, &prefixes).await)?
+            else {
+                return Ok(Err(missing_grants("read", &prefixes)));
+            };
+            releases.insert(prefixes, Release::of(&folders, keys.revision.expect("the groups were read")));
+        }
+
+        let mut survey = Survey { prefix: self.prefix.clone(), keys, rows: Vec::new(), halts: Vec::new() };
+        for (group, records) in groups {
+            let halt = records.halt(&releases);
+            let attempt = halt.map(|(attempt, _)| attempt);
+            survey
+                .rows
+                .extend(records.statuses.iter().map(|(status, _)| row(&group, status, attempt, &releases)));
+            survey.halts.extend(halt.cloned().map(|(attempt, key_revision)| Halt {
+                group,
+                attempt,
+                key_revision,
+            }));
+        }
+        survey
+            .rows
+            .sort_by_cached_key(|row| (row.group.clone(), row.instance.host.clone(), row.instance.pid));
+        Ok(Ok(survey))
+    }
+}
+
+/// A record that cannot be read is an error, because its instance may be behind.
+fn parse(entries: &[KeyValue]) -> Result<BTreeMap<Group, Records>, Failure> {
+    let mut groups = BTreeMap::<Group, Records>::new();
+    for entry in entries {
+        let Some((group, record)) = entry.key.as_str().and_then(Group::of_key) else { continue };
+        let unreadable = |_| {
+            Failure::error(format!("the key {:?} does not hold a record of a group", entry.key.to_string()))
+                .hint("if a newer version of Bellwether has written it, use that version. Otherwise delete the key")
+        };
+        let records = groups.entry(group).or_default();
+        match record {
+            Record::Attempt => {
+                records.attempt = Some((entry.value.parse().map_err(unreadable)?, entry.revision))
+            }
+            Record::Status => {
+                records.statuses.push((entry.value.parse().map_err(unreadable)?, entry.create_revision))
+            }
+        }
+    }
+    Ok(groups)
+}
+
+impl Records {
+    /// The releases whose folders matter.
+    fn releases(&self) -> impl Iterator<Item = &Release> {
+        let attempt = self.attempt.iter().filter(|(attempt, _)| attempt.is_unsuccessful());
+        self.statuses.iter().map(|(status, _)| &status.read).chain(attempt.map(|(it, _)| &it.release))
+    }
+
+    /// The attempt, if it keeps the current variables from the group.
+    fn halt(&self, releases: &Releases) -> Option<&(Attempt, u64)> {
+        let halt @ (attempt, written_at) = self.attempt.as_ref().filter(|(it, _)| it.is_unsuccessful())?;
+        let mut statuses = self.statuses.iter().map(|(status, _)| status);
+        if attempt.outcome == Outcome::Open && statuses.any(|status| status.instance == attempt.instance) {
+            return None;
+        }
+
+        let now = |release: &Release| &releases[&release.prefixes()];
+        let is_current =
+            |status: &Status| status.state == State::Current && status.read.is_same(now(&status.read));
+        let behind = Vec::from_iter(self.statuses.iter().filter(|(status, _)| !is_current(status)));
+        let halts = if behind.is_empty() {
+            // The release has cost the group an instance, unless another has joined since, or that one has recovered.
+            let is_replaced = |(status, joined_at): &(Status, u64)| {
+                joined_at > written_at || status.instance == attempt.instance
+            };
+            attempt.halts(now(&attempt.release)) && !self.statuses.iter().any(is_replaced)
+        } else {
+            behind.iter().any(|(status, _)| attempt.halts(now(&status.read)))
+        };
+        halts.then_some(halt)
+    }
+}
+
+/// An instance learns of a halt only when its turn comes, and of a retry a moment after it, so the attempt decides.
+fn row(group: &Group, status: &Status, halt: Option<&Attempt>, releases: &Releases) -> Row {
+    let folders = status.read.prefixes();
+    let now = &releases[&folders];
+    let (state, reason) = match (status.state, halt.filter(|halt| halt.halts(now))) {
+        _ if !status.read.is_same(now) => (State::Outdated, None),
+        (State::Waiting | State::Halted | State::Failed, Some(halt)) => halt.state_of(&status.instance),
+        (State::Halted, None) => (State::Waiting, None),
+        (state, _) => (state, status.reason.clone()),
+    };
+    let (instance, read, runs) = (status.instance.clone(), status.read.revision, status.runs);
+    Row { group: group.to_string(), instance, folders, read, runs, state, reason }
+}
