@@ -118,10 +118,11 @@ impl Rollout {
         }
         let head = ["GROUP", "HOST", "PID", "FOLDERS", "READ", "RUNS", "STATE"];
         output::records(self.format.format(), &survey.rows, head, |row| {
-            let state = row
-                .reason
-                .as_ref()
-                .map_or_else(|| row.state_name(), |why| format!("{}: {why}", row.state_name()));
+            let state = match &row.reason {
+                // The reason of a halt is the same for all, and follows the table.
+                Some(why) if row.state != State::Halted => format!("{}: {why}", row.state_name()),
+                _ => row.state_name(),
+            };
             let (instance, folders) = (&row.instance, row.folders.join(","));
             [
                 &row.group,
@@ -189,10 +190,15 @@ fn note_progress(before: Option<&Survey>, now: &Survey) {
         return;
     };
 
-    for row in now.rows.iter().filter(|row| !matches!(row.state, State::Waiting | State::Outdated)) {
+    let is_stopping = |row: &Row| row.state == State::Starting && row.runs != row.read;
+    for row in now
+        .rows
+        .iter()
+        .filter(|row| !matches!(row.state, State::Waiting | State::Outdated) && !is_stopping(row))
+    {
         if before.find(&row.instance).is_none_or(|old| (old.state, old.runs) != (row.state, row.runs)) {
             output::note(format_args!(
-                "{count}: {} is {}, at revision {}",
+                "{count}: {}: {}, with revision {}",
                 row.name(),
                 row.state_name(),
                 row.runs

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bellwether_client::{Client, Value};
-use futures::future::LocalBoxFuture;
+use futures::future::{LocalBoxFuture, OptionFuture};
 use futures::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -243,6 +243,7 @@ impl<'a> Driver<'a> {
         let source = self.context.source;
         let member = self.context.member.expect("only a member asks its group");
         let joined = self.status.as_ref().expect("a member has a status").written();
+        let registered = OptionFuture::from(self.registered.as_ref().map(BackgroundKey::written));
         // Not in the future, which the next request may replace before it has begun.
         if matches!(request, Request::AwaitRetry) {
             member.release();
@@ -258,7 +259,11 @@ impl<'a> Driver<'a> {
                 Request::Record(attempt) => {
                     return Reply::Other(Event::Recorded(member.record(&attempt).await));
                 }
-                Request::Finish(attempt) => member.finish(attempt).await,
+                Request::Finish(attempt) => {
+                    // Otherwise a load balancer could lose the next instance before it has this one back.
+                    registered.await;
+                    member.finish(attempt).await;
+                }
                 Request::AwaitRetry => member.until_attempt_changes().await,
             }
             Reply::Other(Event::TurnOver)

@@ -284,20 +284,22 @@ impl<V: Clone + PartialEq> Instance<V> {
         let instance = self.identity.clone().expect("only a member claims a turn");
         let is_unconfirmed =
             |attempt: &Attempt| attempt.instance == instance && attempt.outcome == Outcome::Open;
-        if let Some(halt) = latest.filter(|attempt| attempt.halts(&next.release) && !is_unconfirmed(attempt))
-        {
-            self.turn = Turn::Halted(next.release, halt);
+        if let Some(halt) = latest.as_ref().filter(|it| it.halts(&next.release) && !is_unconfirmed(it)) {
+            self.turn = Turn::Halted(next.release, halt.clone());
             self.attempt = None;
             self.failed = None;
             return Some(Action::Ask(Request::AwaitRetry));
         }
 
-        let previous = if self.is_worth_returning_to() { Some(&self.config) } else { self.fallbacks.last() };
+        // An instance that has started during a halt may know only the variables that caused it.
+        let is_unproven = self.may_find_way_back && !self.is_ready();
+        let of_group = latest.as_ref().and_then(Attempt::way_back).filter(|_| is_unproven);
+        let own = if self.is_worth_returning_to() { Some(&self.config) } else { self.fallbacks.last() };
         let attempt = Attempt {
             instance,
             release: next.release,
             began_at: self.newest.read_at,
-            previous: previous.map(|config| config.release.clone()),
+            previous: of_group.or(own.map(|config| &config.release)).cloned(),
             outcome: Outcome::Open,
         };
         self.turn = Turn::Recording(attempt.clone());

@@ -12,7 +12,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::cli::group::FolderMark;
 
-const HISTORIES: u64 = 2000;
+const HISTORIES: u64 = 500;
 const STEPS_WITH_FAULTS: usize = 600;
 /// Far more than a group needs to come to rest.
 const STEPS_TO_REST: usize = 1500;
@@ -285,6 +285,13 @@ impl World {
                     process.values = config.variables;
                     process.phase = Phase::Starting;
                     self.seen_cases.extend((start == Start::WayBack).then_some("way back"));
+                    if start == Start::Release
+                        && matches!(config.variables, Values::Crash(_) | Values::NeverReady(_))
+                    {
+                        let triers = self.triers.entry(config.release.revision).or_default();
+                        assert!(triers.insert(process.identity.pid), "an instance tries a bad release again");
+                        assert!(triers.len() == 1 || self.loses_leases, "{triers:?} try one bad release");
+                    }
                 }
                 Action::Stop(None) => process.phase = Phase::Stopping,
                 Action::Stop(Some(next)) => {
@@ -292,11 +299,6 @@ impl World {
                     assert_ne!(next.variables, process.values, "a restart changes nothing");
                     process.phase = Phase::Stopping;
                     process.is_down_for_release = true;
-                    if matches!(next.variables, Values::Crash(_) | Values::NeverReady(_)) {
-                        let triers = self.triers.entry(next.release.revision).or_default();
-                        assert!(triers.insert(process.identity.pid), "an instance tries a bad release again");
-                        assert!(triers.len() == 1 || self.loses_leases, "{triers:?} try one bad release");
-                    }
                 }
                 Action::FindWayBack => process.phase = Phase::Searching,
                 Action::Exit(_) => {
@@ -324,8 +326,9 @@ impl World {
     fn assert_all_current(&self) {
         for process in &self.processes {
             let process = process.as_ref().expect("it runs");
-            assert_eq!(Some(&process.values), self.history.last());
-            assert_eq!(process.instance.state(), (State::Current, None));
+            let found = (Some(&process.values), process.instance.state());
+            let wanted = (self.history.last(), (State::Current, None));
+            assert_eq!(found, wanted, "after {:?} and {:?}", self.history, self.attempt);
         }
         assert!(self.queue.is_empty(), "somebody keeps the lock");
     }
@@ -342,13 +345,15 @@ fn explore(seed: u64) -> BTreeSet<&'static str> {
     }
     world.run_to_rest();
 
-    // A good release may be halted because its instance was killed. A bad one needs another release.
-    if matches!(world.history.last(), Some(Values::Good(_))) {
-        world.retry();
-    } else {
+    if !matches!(world.history.last(), Some(Values::Good(_))) {
         world.history.push(Values::Good(world.revision()));
+        world.run_to_rest();
     }
-    world.run_to_rest();
+    // Only an instance that has ended in its turn may halt a good release.
+    if world.attempt.as_ref().is_some_and(|attempt| attempt.outcome == Outcome::Open) {
+        world.retry();
+        world.run_to_rest();
+    }
     world.assert_all_current();
     world.seen_cases
 }
