@@ -2,6 +2,8 @@
 
 import { actionButton } from "../shared/action.js";
 import { el, reconcile, setText, visible } from "../shared/dom.js";
+import { readGroups } from "../shared/groups.js";
+import { makeHalt } from "../shared/halt.js";
 import { sameCluster } from "../shared/http.js";
 import { makeWarning } from "../shared/read.js";
 import { mayReadAll } from "../shared/rights.js";
@@ -26,6 +28,7 @@ export function makeChanges(desk, { open, changed }) {
   const filter = el("label", { class: "check" }, hidesLeased, "hide keys with a time to live or a lease");
   const newer = actionButton("Show newer changes", () => restart(), "primary");
   const warning = makeWarning();
+  const halts = el("div", { class: "halts" });
   const list = el("ol");
   const end = el("p", { class: "quiet" });
   const more = actionButton("Show earlier changes", () => {
@@ -38,6 +41,7 @@ export function makeChanges(desk, { open, changed }) {
     title,
     el("div", { class: "title-row" }, filter, newer),
     warning.element,
+    halts,
     list,
     end,
     more,
@@ -59,6 +63,8 @@ export function makeChanges(desk, { open, changed }) {
       /** The parameters for the older changes, or null if there are none. */
       older: {},
       isBehind: false,
+      /** The groups that a release of these keys has halted. */
+      halted: [],
       problem: "",
       /** Why the newest changes may be missing. */
       warning: "",
@@ -66,6 +72,7 @@ export function makeChanges(desk, { open, changed }) {
     };
     list.replaceChildren();
     draw();
+    showHalts(view);
     return enqueue(readOlder);
   };
 
@@ -121,6 +128,15 @@ export function makeChanges(desk, { open, changed }) {
     if (own.entries.splice(own.wanted).length > 0) own.older = { before: own.entries.at(-1)[0].revision };
   };
 
+  /** The changes do not wait for this, and they report an outage. */
+  const showHalts = async (own) => {
+    if (!own.node.says || !mayReadAll(own.prefix)) return;
+    const overlaps = (folder) => folder.startsWith(own.prefix) || own.prefix.startsWith(folder);
+    const halted = await readGroups(own.node, { onlyHalted: true }).catch(() => own.halted);
+    own.halted = halted.filter(({ halt }) => halt.folders.some(overlaps));
+    draw();
+  };
+
   const draw = () => {
     element.hidden = !mayReadAll(prefix);
     setText(title, prefix === "" ? "Recent changes" : `Recent changes in ${visible(prefix)}`);
@@ -131,6 +147,7 @@ export function makeChanges(desk, { open, changed }) {
       (rows) => makeEntry(rows, view, { desk, open, changed: () => (restart(), changed()) }),
       (entry) => entry.update(),
     );
+    reconcile(halts, view.halted, ({ name, halt }) => `${name} ${halt.reason}`, makeHalt);
     warning.show(view.warning);
     newer.classList.toggle("unneeded", !view.isBehind);
     more.hidden = view.revision === null || view.older === null;
@@ -157,7 +174,7 @@ export function makeChanges(desk, { open, changed }) {
       if (view.isBehind && isInUse()) return false;
       const began = performance.now();
       const isNew = view.node !== desk.node() || view.consistency !== desk.consistency() || view.revision === null;
-      await (isNew ? restart() : enqueue(readNewer));
+      await (isNew ? restart() : Promise.all([enqueue(readNewer), showHalts(view)]));
       const restMs = isNew ? 0 : Math.min(MAX_REST_MS, (performance.now() - began) * REST_PER_MS);
       await new Promise((resolve) => setTimeout(resolve, restMs));
       return !view.problem && !view.isBehind;

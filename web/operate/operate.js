@@ -9,6 +9,7 @@ import { hasRootRole, learnRights } from "../shared/rights.js";
 import { makeBackup } from "./backup.js";
 import { makeList } from "./list.js";
 import { makeMembers } from "./members.js";
+import { makeRollouts } from "./rollouts.js";
 import { makeSpace } from "./space.js";
 import { makeUsers } from "./users.js";
 
@@ -22,8 +23,8 @@ const ALARMS = { NOSPACE: "not enough free space", CORRUPT: "its data differs fr
 
 export function makeOperateScreen(section) {
   const membership = makeMembers();
-  const lists = [makeAlarms(), makeSpace(), makeLeases(), makeUsers()];
-  const [alarms, space, leases, users] = lists;
+  const lists = [makeAlarms(), makeSpace(), makeLeases(), makeRollouts(), makeUsers()];
+  const [alarms, space, leases, rollouts, users] = lists;
   const backup = makeBackup(space.load);
   for (const part of [alarms.element, backup, users.element]) part.classList.add("for-root");
 
@@ -35,6 +36,7 @@ export function makeOperateScreen(section) {
     el("div", { class: "title-row" }, el("h1", {}, "Operate"), actionButton("Refresh", refresh)),
     membership.element,
     el("div", { class: "columns even" }, backup, alarms.element, space.element, leases.element),
+    rollouts.element,
     users.element,
   );
   return { update: membership.update };
