@@ -54,7 +54,7 @@ function parseGroup(name, rows) {
     .map(({ value, createRevision }) => ({ ...value, joinedAt: createRevision }));
   const row = rows.find((it) => isAttempt(it) && it.value.release);
   const isGone = row && !statuses.some(({ instance }) => instance.id === row.value.instance.id);
-  const hasFailed = row?.value.outcome === "failed" || (row?.value.outcome === "open" && isGone);
+  const hasFailed = ["failed", "down"].includes(row?.value.outcome) || (row?.value.outcome === "open" && isGone);
   return { name, statuses, attempt: hasFailed ? { ...row.value, writtenAt: row.revision } : null };
 }
 
@@ -103,6 +103,9 @@ function matches({ keys: count, newest }, keys) {
 }
 
 function reasonOf({ instance: { host, pid }, release: { revision }, outcome, reason }) {
+  if (outcome === "down") {
+    return `${host} pid ${pid} is down, as both revision ${revision} and its previous variables failed: ${reason}`;
+  }
   return outcome === "failed"
     ? `revision ${revision} failed on ${host} pid ${pid}: ${reason}`
     : `${host} pid ${pid} was stopped or cut off before it was ready with revision ${revision}`;

@@ -31,7 +31,8 @@ Examples:
 An instance is a process of `bellwether run --watch --group NAME`. It is listed until 10 s after its last sign of life.
 
 With --wait, the exit code is 0 once every instance is ready with the current variables of its folders. It is 4 if a \
-group has halted or an instance refuses the variables, and 6 at the time limit. Without any instance, it is 3.";
+group has halted or an instance refuses the variables, and 6 at the time limit. If there is no instance, or none is left in one of the \
+groups, it is 3.";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
@@ -70,7 +71,9 @@ impl Rollout {
 
         endpoints::run(if self.retry { Call::Write } else { Call::Read }, async {
             if self.retry {
-                retry(&client, surveyor.read().await??.halts).await?;
+                let Survey { mut halts, losses, .. } = surveyor.read().await??;
+                halts.extend(losses);
+                retry(&client, halts).await?;
             }
             if self.wait {
                 return self.wait(&client, &mut surveyor).await;
@@ -118,11 +121,6 @@ impl Rollout {
         }
         let head = ["GROUP", "HOST", "PID", "FOLDERS", "READ", "RUNS", "STATE"];
         output::records(self.format.format(), &survey.rows, head, |row| {
-            let state = match &row.reason {
-                // The reason of a halt is the same for all, and follows the table.
-                Some(why) if row.state != State::Halted => format!("{}: {why}", row.state_name()),
-                _ => row.state_name(),
-            };
             let (instance, folders) = (&row.instance, row.folders.join(","));
             [
                 &row.group,
@@ -131,7 +129,7 @@ impl Rollout {
                 &folders,
                 &row.read.to_string(),
                 &row.runs.to_string(),
-                &state,
+                &row.describe(),
             ]
             .map(|text| output::cell(text).into_owned())
         })
@@ -141,9 +139,9 @@ impl Rollout {
         let behind = Vec::from_iter(survey.rows.iter().filter(|row| !row.is_current()));
         // Those that only wait are not the cause.
         let mut named = behind.clone();
-        named.sort_by_key(|row| row.state == State::Waiting);
+        named.sort_by_key(|row| row.state == State::Waiting && row.reason.is_none());
         let named =
-            named.iter().take(NAMED_INSTANCES).map(|row| format!("{} is {}", row.name(), row.state_name()));
+            named.iter().take(NAMED_INSTANCES).map(|row| format!("{} is {}", row.name(), row.describe()));
         let message = format!(
             "after {:?}, {} of {} instances do not run the current variables: {}",
             self.timeout,
@@ -182,30 +180,34 @@ async fn next_survey(
 /// Prints a line for each instance that has moved on.
 fn note_progress(before: Option<&Survey>, now: &Survey) {
     let current = now.rows.iter().filter(|row| row.is_current()).count();
-    let count = format!("{current} of {} current", now.rows.len());
-    let Some(before) = before else {
-        if current < now.rows.len() {
-            output::note(count);
-        }
-        return;
+    let all = now.rows.len();
+    // The first survey shows only what the wait is about.
+    let is_news = |row: &Row| match before {
+        Some(before) => before
+            .find(&row.instance)
+            .is_none_or(|old| (old.describe(), old.runs) != (row.describe(), row.runs)),
+        None => !row.is_current(),
+    };
+    let is_worth_a_line = |row: &Row| match row.state {
+        State::Waiting => row.reason.is_some(),
+        // While it is being stopped, it still has the old revision.
+        State::Starting => row.runs == row.read,
+        state => state != State::Outdated,
     };
 
-    let is_stopping = |row: &Row| row.state == State::Starting && row.runs != row.read;
-    for row in now
-        .rows
-        .iter()
-        .filter(|row| !matches!(row.state, State::Waiting | State::Outdated) && !is_stopping(row))
-    {
-        if before.find(&row.instance).is_none_or(|old| (old.state, old.runs) != (row.state, row.runs)) {
-            output::note(format_args!(
-                "{count}: {}: {}, with revision {}",
-                row.name(),
-                row.state_name(),
-                row.runs
-            ));
-        }
+    if before.is_none() && current < all {
+        output::note(format_args!("waiting for {} of {all} instances", all - current));
     }
-    for gone in before.rows.iter().filter(|row| now.find(&row.instance).is_none()) {
+    for row in now.rows.iter().filter(|row| is_worth_a_line(row) && is_news(row)) {
+        output::note(format_args!(
+            "[{current}/{all}] {}, revision {}: {}",
+            row.name(),
+            row.runs,
+            row.describe()
+        ));
+    }
+    for gone in before.iter().flat_map(|before| &before.rows).filter(|row| now.find(&row.instance).is_none())
+    {
         output::note(format_args!(
             "warning: {} is gone: it was stopped, or is paused or cut off",
             gone.name()
@@ -235,6 +237,14 @@ fn obstacle(survey: &Survey) -> Option<Failure> {
             history(&row.folders)
         )));
     }
+    if let Some(group) = survey.deserted.first() {
+        return Some(Failure::new(Exit::NotFound, format!("the group {group} has no instance")).hint(
+            format!(
+                "start its instances. If you have retired it, run `bellwether del {}`",
+                group.attempt_key()
+            ),
+        ));
+    }
     survey.rows.is_empty().then(|| {
         Failure::new(Exit::NotFound, format!("no instance is running below {:?}", survey.prefix))
             .hint("check the name. An instance is a process of run with --watch and --group")
@@ -246,12 +256,11 @@ async fn retry(client: &Client, halts: Vec<Halt>) -> Result<(), Failure> {
         output::note("note: no group has halted, so there is nothing to retry");
     }
     for Halt { group, attempt, key_revision } in halts {
-        let revision = attempt.release.revision;
         let retried = Value::of(&Attempt { outcome: Outcome::Retried, ..attempt }).map_err(Failure::error)?;
         let unchanged =
             WriteOptions { condition: Condition::IfMatch(key_revision), ..WriteOptions::default() };
         match unless_denied(client.put(&group.attempt_key(), retried, &unchanged).await) {
-            Ok(Some(_)) => output::note(format_args!("the group {group} tries revision {revision} again")),
+            Ok(Some(_)) => output::note(format_args!("the group {group} tries again")),
             Ok(None) => return Err(missing_grants("readwrite", &[group.prefix()])),
             Err(Error::PreconditionFailed { .. }) => {
                 output::note(format_args!("note: the group {group} has moved on meanwhile"));

@@ -168,6 +168,11 @@ impl Run {
     /// The key is written only once the program is ready, but a mistake in it must show at once.
     fn registration(&self) -> Result<Option<(String, Value)>, Failure> {
         let [key, value] = &self.register[..] else { return Ok(None) };
+        // That is what remains of `services/$NAME` if the variable is not set.
+        if key.ends_with('/') {
+            return Err(Failure::usage("the key of --register ends with a slash")
+                .hint("each instance needs a key of its own"));
+        }
         encode_key(key).map_err(|error| Failure::usage(format!("--register: {error}")))?;
         Ok(Some((key.clone(), self.kind.value(value.clone().into_bytes())?)))
     }

@@ -39,8 +39,7 @@ pub(crate) enum Record {
 }
 
 impl Group {
-    pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let name = text.strip_suffix('/').unwrap_or(text);
+    pub(crate) fn parse(name: &str) -> Result<Self, String> {
         let is_plain = |part: &str| {
             part.starts_with(|first: char| first.is_ascii_alphanumeric())
                 && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
@@ -121,7 +120,9 @@ mod tests {
                 matches!(Group::of_key(&group.status_key(&instance)), Some((it, Record::Status)) if it == group)
             );
         }
-        for bad in ["", "/", "/web", "prod//web", "prod:web", "prod/instances", "attempt", "-x", "a b"] {
+        for bad in
+            ["", "/", "/web", "prod/", "prod//web", "prod:web", "prod/instances", "attempt", "-x", "a b"]
+        {
             assert!(Group::parse(bad).is_err(), "{bad}");
         }
         assert!(Group::of_key("groups/admins/alice").is_none());

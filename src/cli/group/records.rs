@@ -38,6 +38,8 @@ pub(crate) struct Status {
     pub read: Release,
     /// The revision whose variables its program has.
     pub runs: u64,
+    /// Whether its program is ready, with whichever variables.
+    pub ready: bool,
     pub state: State,
     /// Why it is behind.
     pub reason: Option<String>,
@@ -85,13 +87,17 @@ pub(crate) enum Outcome {
     Failed {
         reason: String,
     },
+    /// The previous variables have failed too, so the instance has ended, and the cause may lie outside the release.
+    Down {
+        reason: String,
+    },
     /// `rollout --retry` has lifted the halt.
     Retried,
 }
 
 impl Attempt {
     pub(crate) fn is_unsuccessful(&self) -> bool {
-        matches!(self.outcome, Outcome::Open | Outcome::Failed { .. })
+        !matches!(self.outcome, Outcome::Ready | Outcome::Retried)
     }
 
     /// Whether an instance whose folders are in this state must stay as it is.
@@ -117,6 +123,11 @@ impl Attempt {
         let Self { instance, release: Release { revision, .. }, .. } = self;
         match &self.outcome {
             Outcome::Failed { reason } => format!("revision {revision} failed on {instance}: {reason}"),
+            Outcome::Down { reason } => {
+                format!(
+                    "{instance} is down, as both revision {revision} and its previous variables failed: {reason}"
+                )
+            }
             _ => format!("{instance} was stopped or cut off before it was ready with revision {revision}"),
         }
     }

@@ -15,9 +15,10 @@ const SERVER: &str = r#"
 echo "start $1 $MODE" >> log
 echo "$BELLWETHER_REVISION" > "revision-$1"
 [ "$MODE" != crash ] || [ -e fixed ] || exit 9
+[ ! -e broken ] || exit 3
 trap 'rm -f "ready-$1"; echo "stop $1" >> log; exit 0' TERM
 while :; do
-    [ -e "hold-$MODE" ] || [ -e "ready-$1" ] || { echo "ready $1" >> log; echo "$MODE" > "ready-$1"; }
+    [ -e "hold-$MODE" ] || [ -e "hold-$1" ] || [ -e "ready-$1" ] || { echo "ready $1" >> log; echo "$MODE" > "ready-$1"; }
     [ ! -e "die-$MODE" ] || { rm "ready-$1"; exit 8; }
     sleep 0.05
 done
@@ -122,9 +123,15 @@ async fn a_first_start_that_is_never_ready_ends_the_run() {
         .await;
     assert!(ran.code == Some(1) && ran.stderr.contains("exited with code 1: no one"), "{ran:?}");
 
-    for flags in
-        ["--ready ' '", "--group web", "--watch --group a:b", "--register k word", "--register '' 1", "--raw"]
-    {
+    for flags in [
+        "--ready ' '",
+        "--group web",
+        "--watch --group a:b",
+        "--register k word",
+        "--register '' 1",
+        "--register services/ 1",
+        "--raw",
+    ] {
         let ran = user.run(&format!("bellwether run web/ {flags} -- echo started")).await;
         assert!(ran.code == Some(2) && ran.out.is_empty(), "{flags}: {ran:?}");
     }
@@ -234,6 +241,58 @@ async fn a_program_that_fails_soon_after_it_was_ready_goes_back_too() {
     user.write("die-two", "");
     wait_until(&user, "log", "start a two\nstart a one").await;
     assert!(expect_wait(&user, "", 4).await.stderr.contains("exited with code 8"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_instance_is_stopped_while_another_is_starting() {
+    let user = user().await;
+    user.write("hold-b", "");
+    user.put("own/port", "1").await;
+    let _group = [start(&user, "a", "own/ --group prod/web"), start(&user, "b", "--group prod/web")];
+    wait_for_states(&user, &["current", "starting"]).await;
+    user.put("own/port", "2").await;
+    wait_for_states(&user, &["starting", "waiting"]).await;
+    expect_wait(&user, "--timeout 1s", 6).await;
+    assert_eq!(starts(&user).len(), 2);
+
+    user.run_ok("rm hold-b").await;
+    expect_wait(&user, "", 0).await;
+    assert_eq!(starts(&user).len(), 3);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn while_no_start_works_further_releases_cost_no_instance() {
+    let user = user().await;
+    let _group = start_group(&user, "").await;
+    user.write("broken", "");
+    release(&user, "two").await;
+    wait_until(&user, "notes", "the command stays at revision").await;
+    assert!(expect_wait(&user, "", 4).await.stderr.contains("is down"));
+
+    release(&user, "three").await;
+    wait_until(&user, "notes", "waits until a new instance is ready").await;
+    assert!(expect_wait(&user, "--timeout 200ms", 6).await.stderr.contains("--retry"));
+    assert_eq!(starts(&user), ["two", "two", "one"]);
+
+    user.run_ok("rm broken").await;
+    let _replacement = start(&user, "d", "--group prod/web");
+    expect_wait(&user, "", 0).await;
+    assert_eq!(starts(&user)[3..], ["three"; 3]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_has_lost_all_instances_fails_the_wait() {
+    let user = user().await;
+    let [_web, api] = ["web", "api"].map(|name| start(&user, name, &format!("--group prod/{name}")));
+    wait_for_states(&user, &["current"; 2]).await;
+    release(&user, "two").await;
+    expect_wait(&user, "", 0).await;
+    signal(&api, Signal::TERM);
+    wait_for_states(&user, &["current"]).await;
+
+    let refused = expect_wait(&user, "", 3).await;
+    user.run_ok(refused.stderr.split('`').nth(1).expect("a command")).await;
+    expect_wait(&user, "", 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

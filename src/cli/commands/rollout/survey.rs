@@ -17,6 +17,10 @@ pub(super) struct Survey {
     pub keys: Keys,
     pub rows: Vec<Row>,
     pub halts: Vec<Halt>,
+    /// The attempts that have left an instance down, and hold up later releases until it is replaced.
+    pub losses: Vec<Halt>,
+    /// The groups that have had instances, and now have none.
+    pub deserted: Vec<Group>,
 }
 
 impl Survey {
@@ -47,8 +51,13 @@ impl Row {
         output::cell(&format!("{} of {}", self.instance, self.group)).into_owned()
     }
 
-    pub(super) fn state_name(&self) -> String {
-        format!("{:?}", self.state).to_lowercase()
+    /// The state with its reason. That of a halt is the same for the whole group, and is reported once.
+    pub(super) fn describe(&self) -> String {
+        let state = format!("{:?}", self.state).to_lowercase();
+        match &self.reason {
+            Some(why) if self.state != State::Halted => format!("{state}: {}", output::cell(why)),
+            _ => state,
+        }
     }
 }
 
@@ -105,18 +114,30 @@ impl<'a> Surveyor<'a> {
             releases.insert(prefixes, Release::of(&folders, keys.revision.expect("the groups were read")));
         }
 
-        let mut survey = Survey { prefix: self.prefix.clone(), keys, rows: Vec::new(), halts: Vec::new() };
+        let mut survey = Survey {
+            prefix: self.prefix.clone(),
+            keys,
+            rows: Vec::new(),
+            halts: Vec::new(),
+            losses: Vec::new(),
+            deserted: Vec::new(),
+        };
         for (group, records) in groups {
             let halt = records.halt(&releases);
             let attempt = halt.map(|(attempt, _)| attempt);
             survey
                 .rows
                 .extend(records.statuses.iter().map(|(status, _)| row(&group, status, attempt, &releases)));
-            survey.halts.extend(halt.cloned().map(|(attempt, key_revision)| Halt {
-                group,
-                attempt,
-                key_revision,
-            }));
+            if records.statuses.is_empty() {
+                survey.deserted.push(group.clone());
+            }
+            let is_halted = halt.is_some();
+            let Some((attempt, key_revision)) = records.attempt else { continue };
+            if is_halted {
+                survey.halts.push(Halt { group, attempt, key_revision });
+            } else if matches!(attempt.outcome, Outcome::Down { .. }) {
+                survey.losses.push(Halt { group, attempt, key_revision });
+            }
         }
         survey
             .rows

@@ -11,14 +11,14 @@ use futures::{FutureExt, StreamExt, stream};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Run;
-use super::instance::{Action, Config, Event, Fault, Instance, Request, Start};
+use super::instance::{Action, Config, Event, Fault, Instance, Peers, Request, Start};
 use super::member::{Member, TTL, value_of};
 use super::source::{Snapshot, Source};
 use super::variables::Variables;
 use crate::cli::Failure;
 use crate::cli::child::{Job, Service, Signals, Wake, probe};
 use crate::cli::connect::registration::BackgroundKey;
-use crate::cli::group::{Attempt, State, Status};
+use crate::cli::group::{State, Status};
 use crate::cli::ui::output;
 
 /// A program that fails within this time has probably failed because of its variables.
@@ -36,7 +36,7 @@ type Shared = Rc<Variables>;
 
 /// What a request to the group returns.
 enum Reply {
-    Turn(Snapshot, Option<Attempt>),
+    Turn(Snapshot, Peers),
     Other(Event<Shared>),
 }
 
@@ -223,8 +223,8 @@ impl<'a> Driver<'a> {
     fn on_reply(&mut self, reply: Reply) {
         self.request = pending().boxed_local();
         match reply {
-            Reply::Turn(snapshot, latest) => {
-                self.handle(Event::Turn(self.context.source.reading(&snapshot), latest));
+            Reply::Turn(snapshot, peers) => {
+                self.handle(Event::Turn(self.context.source.reading(&snapshot), peers));
                 self.follow(snapshot);
             }
             Reply::Other(event) => self.handle(event),
@@ -253,8 +253,8 @@ impl<'a> Driver<'a> {
                 Request::Claim => {
                     // `rollout` takes the attempt of an instance without a status for a halt.
                     joined.await;
-                    let (snapshot, latest) = member.claim(source).await;
-                    return Reply::Turn(snapshot, latest);
+                    let (snapshot, peers) = member.claim(source).await;
+                    return Reply::Turn(snapshot, peers);
                 }
                 Request::Record(attempt) => {
                     return Reply::Other(Event::Recorded(member.record(&attempt).await));
@@ -265,6 +265,10 @@ impl<'a> Driver<'a> {
                     member.finish(attempt).await;
                 }
                 Request::AwaitRetry => member.until_attempt_changes().await,
+                Request::AwaitPeers => {
+                    member.until_group_changes().await;
+                    return Reply::Other(Event::PeersChanged);
+                }
             }
             Reply::Other(Event::TurnOver)
         })
@@ -272,7 +276,7 @@ impl<'a> Driver<'a> {
 
     async fn find_way_back(&self) -> Option<Config<Shared>> {
         let Context { client, source, member, .. } = self.context;
-        let attempt = member?.latest(client).await.ok()??.1?;
+        let attempt = member?.attempt(client).await.ok()??;
         let previous = attempt.way_back()?;
         let found = source.read_earlier(previous).await.ok().flatten();
         if found.is_none() {
@@ -288,8 +292,14 @@ impl<'a> Driver<'a> {
         let Some(member) = self.context.member else { return };
         let (read, runs) = self.instance.revisions();
         let (state, reason) = self.instance.state();
-        let status =
-            value_of(&Status { instance: member.identity.clone(), read: read.clone(), runs, state, reason });
+        let status = value_of(&Status {
+            instance: member.identity.clone(),
+            read: read.clone(),
+            runs,
+            ready: self.instance.is_ready(),
+            state,
+            reason,
+        });
         match &self.status {
             Some(key) => key.set(status),
             None => {

@@ -15,6 +15,10 @@
 //! b: Claim .......................................................................... AwaitRetry
 //! ```
 //!
+//! **No healthy instance is risked while another is missing.** The holder of the lock waits while another instance is
+//! not ready. If an attempt has failed even with the previous variables, no start may work at all, for example because
+//! a database is down. Each release would then cost one more instance, so the holder waits until a new one is ready.
+//!
 //! No event of the cluster stops a program, except the confirmation of its own attempt.
 
 #[cfg(test)]
@@ -41,6 +45,16 @@ pub(super) struct Reading<V> {
     pub variables: Result<V, String>,
 }
 
+/// What the group's keys say.
+#[derive(Default)]
+pub(super) struct Peers {
+    pub attempt: Option<Attempt>,
+    /// Whether another instance is not ready.
+    pub is_one_starting: bool,
+    /// The revision at which the newest of the ready instances has joined.
+    pub last_join: Option<u64>,
+}
+
 /// Between [`Action::Stop`] or [`Action::FindWayBack`] and its answer, only [`Event::Read`] may come.
 pub(super) enum Event<V> {
     Read(Reading<V>),
@@ -57,11 +71,13 @@ pub(super) enum Event<V> {
     /// Answers [`Action::FindWayBack`].
     WayBack(Option<Config<V>>),
     /// Answers [`Request::Claim`] with what was read under the lock.
-    Turn(Reading<V>, Option<Attempt>),
+    Turn(Reading<V>, Peers),
     /// Answers [`Request::Record`]: whether the write is known to have succeeded.
     Recorded(bool),
     /// Answers [`Request::Finish`] and [`Request::AwaitRetry`].
     TurnOver,
+    /// Answers [`Request::AwaitPeers`].
+    PeersChanged,
 }
 
 pub(super) enum Action<V> {
@@ -86,6 +102,8 @@ pub(super) enum Request {
     Finish(Option<Attempt>),
     /// Releases the lock, and waits until somebody changes the attempt.
     AwaitRetry,
+    /// Keeps the lock, and waits until any key of the group changes.
+    AwaitPeers,
 }
 
 /// The reason for a start.
@@ -127,6 +145,8 @@ enum Turn {
     Claiming,
     Recording(Attempt),
     Holding,
+    /// It holds the lock, and waits for another instance: one that starts, or one in place of that of the attempt.
+    Blocked(Option<Attempt>),
     Finishing,
     /// The group does not take this release, because of the attempt.
     Halted(Release, Attempt),
@@ -195,7 +215,11 @@ impl<V: Clone + PartialEq> Instance<V> {
             Event::Exited(code) => Some(self.on_fault(Fault::Exited(code))),
             Event::Stopped => Some(self.on_stopped()),
             Event::WayBack(config) => Some(self.on_way_back(config)),
-            Event::Turn(reading, attempt) => self.on_turn(reading, attempt),
+            Event::Turn(reading, peers) => self.on_turn(reading, peers),
+            Event::PeersChanged => {
+                self.turn = Turn::Holding;
+                None
+            }
             Event::Recorded(is_written) => self.on_recorded(is_written),
             Event::TurnOver => {
                 self.turn = Turn::Idle;
@@ -224,6 +248,10 @@ impl<V: Clone + PartialEq> Instance<V> {
         match (self.fault_of(&self.newest.release), &self.turn, &self.identity) {
             (Some(fault), ..) => (State::Failed, Some(fault.to_string())),
             (_, Turn::Halted(_, attempt), Some(identity)) => attempt.state_of(identity),
+            (_, Turn::Blocked(Some(attempt)), _) => {
+                let remedy = "The group waits until a new instance is ready, or for rollout --retry";
+                (State::Waiting, Some(format!("{}. {remedy}", attempt.reason())))
+            }
             _ if self.is_ready() => (State::Waiting, None),
             _ => (State::Starting, None),
         }
@@ -233,6 +261,9 @@ impl<V: Clone + PartialEq> Instance<V> {
     pub(super) fn concluded_attempt(&self) -> Option<Attempt> {
         let attempt = self.attempt.clone()?;
         let outcome = match self.fault_of(&attempt.release) {
+            Some(fault) if self.start == Start::WayBack && matches!(self.program, Program::Down(_)) => {
+                Outcome::Down { reason: fault.to_string() }
+            }
             Some(fault) => Outcome::Failed { reason: fault.to_string() },
             None if self.is_ready() => Outcome::Ready,
             None => return None,
@@ -274,11 +305,12 @@ impl<V: Clone + PartialEq> Instance<V> {
         }
     }
 
-    fn on_turn(&mut self, reading: Reading<V>, latest: Option<Attempt>) -> Option<Action<V>> {
+    fn on_turn(&mut self, reading: Reading<V>, peers: Peers) -> Option<Action<V>> {
         assert!(matches!(self.turn, Turn::Claiming), "a turn answers a claim");
         self.newest = reading;
         self.turn = Turn::Holding;
         let next = self.next()?;
+        let Peers { attempt: latest, is_one_starting, last_join } = peers;
 
         // An open attempt of its own is one whose write was not confirmed.
         let instance = self.identity.clone().expect("only a member claims a turn");
@@ -289,6 +321,14 @@ impl<V: Clone + PartialEq> Instance<V> {
             self.attempt = None;
             self.failed = None;
             return Some(Action::Ask(Request::AwaitRetry));
+        }
+
+        let is_unreplaced =
+            |it: &Attempt| matches!(it.outcome, Outcome::Down { .. }) && last_join <= Some(it.began_at);
+        let loss = latest.clone().filter(is_unreplaced);
+        if self.is_ready() && self.fault_of(&next.release).is_none() && (is_one_starting || loss.is_some()) {
+            self.turn = Turn::Blocked(loss);
+            return Some(Action::Ask(Request::AwaitPeers));
         }
 
         // An instance that has started during a halt may know only the variables that caused it.
@@ -343,6 +383,10 @@ impl<V: Clone + PartialEq> Instance<V> {
     }
 
     fn on_fault(&mut self, fault: Fault) -> Action<V> {
+        if fault == Fault::Exited(0) && !self.is_ready() && self.start != Start::WayBack {
+            // That ends the run as it should, but the group must learn why the release got no further.
+            self.failed = Some((self.config.release.clone(), fault));
+        }
         let is_final = matches!(self.program, Program::Settled) || fault == Fault::Exited(0);
         self.program = Program::Down(fault);
         match self.start {
@@ -389,7 +433,7 @@ impl<V: Clone + PartialEq> Instance<V> {
         self.failed.as_ref().filter(|(failed, _)| failed.is_same(release)).map(|(_, fault)| *fault)
     }
 
-    fn is_ready(&self) -> bool {
+    pub(super) fn is_ready(&self) -> bool {
         matches!(self.program, Program::Ready | Program::Settled)
     }
 

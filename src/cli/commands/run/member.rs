@@ -7,9 +7,10 @@ use bellwether_client::{
     Client, Compare, Error, Held, Is, KeyRange, LockOptions, Op, ReadOptions, Txn, Value, WriteOptions,
 };
 
+use super::instance::Peers;
 use super::source::{Snapshot, Source};
 use crate::cli::connect::follow::{Outage, pause_after};
-use crate::cli::group::{Attempt, Group, Identity, Outcome};
+use crate::cli::group::{Attempt, Group, Identity, Outcome, Record, Status};
 
 /// After this time, the keys of an instance that was killed are gone, and so is its turn. It outlasts an election.
 pub(super) const TTL: Duration = Duration::from_secs(10);
@@ -22,6 +23,8 @@ pub(super) struct Member<'a> {
     lock: Cell<Option<Held>>,
     /// The revision of the attempt that the last claim has read. `None` if there was none.
     seen: Cell<Option<u64>>,
+    /// The store's revision at that read.
+    read_at: Cell<u64>,
 }
 
 impl<'a> Member<'a> {
@@ -32,10 +35,11 @@ impl<'a> Member<'a> {
             client,
             lock: Cell::default(),
             seen: Cell::default(),
+            read_at: Cell::default(),
         }
     }
 
-    pub(super) async fn claim(&self, source: &Source<'_>) -> (Snapshot, Option<Attempt>) {
+    pub(super) async fn claim(&self, source: &Source<'_>) -> (Snapshot, Peers) {
         self.persist(async || {
             let lock = match self.lock.take() {
                 Some(lock) => lock,
@@ -45,10 +49,7 @@ impl<'a> Member<'a> {
             };
             self.lock.set(Some(lock));
 
-            let (snapshot, latest) =
-                tokio::try_join!(source.read(self.client, None), self.latest(self.client))?;
-            self.seen.set(latest.as_ref().map(|(revision, _)| *revision));
-            Ok((snapshot, latest.and_then(|(_, attempt)| attempt)))
+            tokio::try_join!(source.read(self.client, None), self.peers())
         })
         .await
     }
@@ -107,10 +108,48 @@ impl<'a> Member<'a> {
         .await;
     }
 
-    /// The revision of the attempt's key, and its content unless somebody has put something else there.
-    pub(super) async fn latest(&self, client: &Client) -> Result<Option<(u64, Option<Attempt>)>, Error> {
-        let listing = client.list(&KeyRange::key(self.group.attempt_key()), &ReadOptions::default()).await?;
-        Ok(listing.entries.first().map(|entry| (entry.revision, entry.value.parse().ok())))
+    /// Waits until a key of the group has changed since the last claim.
+    pub(super) async fn until_group_changes(&self) {
+        let change = async {
+            let prefix = KeyRange::prefix(self.group.prefix());
+            self.client.watch(&prefix, Some(self.read_at.get())).await?.next().await
+        };
+        // The next claim reports the error if it lasts.
+        if let Err(error) = change.await {
+            pause_after(self.client, &error).await;
+        }
+    }
+
+    /// Reads the keys of the group. Whatever else somebody has put there is ignored.
+    async fn peers(&self) -> Result<Peers, Error> {
+        let listing =
+            self.client.list(&KeyRange::prefix(self.group.prefix()), &ReadOptions::default()).await?;
+        let (mut peers, mut seen) = (Peers::default(), None);
+        for entry in listing.entries {
+            match entry.key.as_str().and_then(Group::of_key).filter(|(group, _)| group == self.group) {
+                Some((_, Record::Attempt)) => {
+                    peers.attempt = entry.value.parse().ok();
+                    seen = Some(entry.revision);
+                }
+                Some((_, Record::Status)) => match entry.value.parse() {
+                    Ok(Status { ready: true, .. }) => {
+                        peers.last_join = peers.last_join.max(Some(entry.create_revision))
+                    }
+                    Ok(Status { instance, .. }) => peers.is_one_starting |= instance != self.identity,
+                    Err(_) => {}
+                },
+                None => {}
+            }
+        }
+        self.seen.set(seen);
+        self.read_at.set(listing.revision);
+        Ok(peers)
+    }
+
+    /// The latest attempt. `client` decides whether that needs a quorum.
+    pub(super) async fn attempt(&self, client: &Client) -> Result<Option<Attempt>, Error> {
+        let entry = client.get(&self.group.attempt_key(), &ReadOptions::default()).await?;
+        Ok(entry.and_then(|entry| entry.value.parse().ok()))
     }
 
     async fn persist<T>(&self, mut request: impl AsyncFnMut() -> Result<T, Error>) -> T {

@@ -2,7 +2,8 @@
 //!
 //! A step is one thing that happens to one instance: its program gets ready or fails, a request is answered, or it reads
 //! the folder. Between the steps, releases arrive, instances are killed and paused, leases expire, the quorum is lost,
-//! writes have an unknown outcome, and the history is compacted.
+//! writes have an unknown outcome, the history is compacted, and a database that
+//! every start needs goes down.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -51,6 +52,7 @@ struct Process {
     values: Values,
     phase: Phase,
     has_settled: bool,
+    joined_at: u64,
     /// It was stopped for a release, and has not been ready since.
     is_down_for_release: bool,
     pending: Option<Pending>,
@@ -75,6 +77,11 @@ struct World {
     queue: VecDeque<Identity>,
     processes: Vec<Option<Process>>,
     started: u32,
+    /// The steps so far, which stand for the store's revision.
+    clock: u64,
+    /// No start works, whatever its variables.
+    is_database_down: bool,
+    has_database_failed: bool,
     /// Who has restarted for each revision that never gets ready, since the last retry.
     triers: BTreeMap<u64, BTreeSet<u32>>,
     seen_cases: BTreeSet<&'static str>,
@@ -95,6 +102,9 @@ impl World {
             queue: VecDeque::new(),
             processes: Vec::from_iter((0..INSTANCES).map(|_| None)),
             started: 0,
+            clock: 0,
+            is_database_down: false,
+            has_database_failed: false,
             triers: BTreeMap::new(),
             seen_cases: BTreeSet::new(),
         };
@@ -110,7 +120,7 @@ impl World {
         let folders = vec![FolderMark { prefix: "web/".to_owned(), keys: 1, newest: revision }];
         let values = self.history[revision as usize - 1];
         let variables = if values == Values::Refused { Err("refused".to_owned()) } else { Ok(values) };
-        Reading { release: Release { revision, folders }, read_at: revision, variables }
+        Reading { release: Release { revision, folders }, read_at: self.clock, variables }
     }
 
     fn config(&self, revision: u64) -> Option<Config<Values>> {
@@ -121,6 +131,14 @@ impl World {
     fn write_attempt(&mut self, attempt: Attempt) {
         self.attempt = Some(attempt);
         self.attempt_version += 1;
+    }
+
+    fn conclude(&mut self, attempt: Option<Attempt>) {
+        let is_own = |it: &Attempt| self.attempt == Some(Attempt { outcome: Outcome::Open, ..it.clone() });
+        if let Some(attempt) = attempt.filter(is_own) {
+            self.seen_cases.extend(matches!(attempt.outcome, Outcome::Down { .. }).then_some("down"));
+            self.write_attempt(attempt);
+        }
     }
 
     fn retry(&mut self) {
@@ -134,7 +152,7 @@ impl World {
 
     fn disturb(&mut self) {
         let (slot, next) = (self.random.random_range(0..INSTANCES), self.revision());
-        match self.random.random_range(0..14) {
+        match self.random.random_range(0..15) {
             0 | 1 => self.history.push(Values::Good(next)),
             2 => self.history.push(Values::Crash(next)),
             3 if self.has_probe => self.history.push(Values::NeverReady(next)),
@@ -150,11 +168,13 @@ impl World {
             11 => self.oldest = self.revision(),
             12 => self.retry(),
             13 if self.loses_leases => drop(self.queue.pop_front()),
+            14 => self.is_database_down = !self.is_database_down && self.random.random_bool(0.5),
             _ => {}
         }
     }
 
     fn step(&mut self, has_faults: bool) {
+        self.clock += 1;
         // The lease of a process that has ended expires.
         let is_alive = |holder: &Identity| self.processes.iter().flatten().any(|it| it.identity == *holder);
         if self.has_quorum && self.queue.front().is_some_and(|holder| !is_alive(holder)) {
@@ -195,6 +215,7 @@ impl World {
             identity,
             phase: Phase::Starting,
             has_settled: false,
+            joined_at: self.clock,
             is_down_for_release: false,
             pending: None,
             seen: 0,
@@ -214,6 +235,10 @@ impl World {
                 Event::WayBack(found)
             }
             (Phase::Starting, Values::Crash(_)) | (Phase::Ready, Values::LateCrash(_)) => Event::Exited(1),
+            (Phase::Starting, _) if self.is_database_down => {
+                self.has_database_failed = true;
+                Event::Exited(1)
+            }
             (Phase::Starting, Values::NeverReady(_)) => Event::NotReady,
             (Phase::Starting, _) => {
                 process.phase = Phase::Ready;
@@ -243,7 +268,13 @@ impl World {
             }
             Pending::Queued | Pending::Asked(Request::Claim) => {
                 process.seen = self.attempt_version;
-                Event::Turn(self.reading(self.revision()), self.attempt.clone())
+                let (ready, starting): (Vec<_>, Vec<_>) =
+                    self.processes.iter().flatten().partition(|it| it.instance.is_ready());
+                let own = process.instance.is_ready().then_some(process.joined_at);
+                let last_join = ready.iter().map(|it| it.joined_at).chain(own).max();
+                let peers =
+                    Peers { attempt: self.attempt.clone(), is_one_starting: !starting.is_empty(), last_join };
+                Event::Turn(self.reading(self.revision()), peers)
             }
             Pending::Asked(Request::Record(attempt)) => {
                 let is_unknown = has_faults && self.random.random_bool(0.1);
@@ -254,13 +285,13 @@ impl World {
                 Event::Recorded(is_applied && !is_unknown)
             }
             Pending::Asked(Request::Finish(attempt)) => {
-                let is_own =
-                    |it: &Attempt| self.attempt == Some(Attempt { outcome: Outcome::Open, ..it.clone() });
-                if let Some(attempt) = attempt.filter(is_own) {
-                    self.write_attempt(attempt);
-                }
+                self.conclude(attempt);
                 self.queue.retain(|it| *it != process.identity);
                 Event::TurnOver
+            }
+            Pending::Asked(Request::AwaitPeers) => {
+                self.seen_cases.insert("blocked");
+                Event::PeersChanged
             }
             Pending::Asked(Request::AwaitRetry) if process.seen != self.attempt_version => Event::TurnOver,
             waiting @ Pending::Asked(Request::AwaitRetry) => {
@@ -275,7 +306,7 @@ impl World {
     /// Returns whether the process goes on.
     fn deliver(&mut self, process: &mut Process, event: Event<Values>) -> bool {
         if let Event::Turn(reading, _) = &event {
-            process.read_at = reading.read_at;
+            process.read_at = reading.release.revision;
         }
         let is_confirmation = matches!(event, Event::Recorded(true));
 
@@ -302,7 +333,11 @@ impl World {
                 }
                 Action::FindWayBack => process.phase = Phase::Searching,
                 Action::Exit(_) => {
-                    assert!(!process.has_settled, "it gives up although it has a way back");
+                    assert!(
+                        !process.has_settled || self.is_database_down,
+                        "it gives up although it has a way back"
+                    );
+                    self.conclude(process.instance.concluded_attempt().filter(|_| self.has_quorum));
                     return false;
                 }
                 Action::Ask(request) => {
@@ -319,6 +354,7 @@ impl World {
 
     fn run_to_rest(&mut self) {
         self.has_quorum = true;
+        self.is_database_down = false;
         self.processes.iter_mut().flatten().for_each(|it| it.is_paused = false);
         (0..STEPS_TO_REST).for_each(|_| self.step(false));
     }
@@ -349,8 +385,12 @@ fn explore(seed: u64) -> BTreeSet<&'static str> {
         world.history.push(Values::Good(world.revision()));
         world.run_to_rest();
     }
-    // Only an instance that has ended in its turn may halt a good release.
-    if world.attempt.as_ref().is_some_and(|attempt| attempt.outcome == Outcome::Open) {
+    // Only an instance that has ended in its turn, or the database, may halt a good release.
+    if world
+        .attempt
+        .as_ref()
+        .is_some_and(|attempt| attempt.outcome == Outcome::Open || world.has_database_failed)
+    {
         world.retry();
         world.run_to_rest();
     }
@@ -368,5 +408,8 @@ fn a_group_survives_bad_releases_and_faults() {
             panic!("reproduce: TEST_SEED={seed} cargo test --workspace --lib a_group_survives")
         }));
     }
-    assert_eq!(Vec::from_iter(seen_cases), ["halt", "way back", "way back found", "way back missing"]);
+    assert_eq!(
+        Vec::from_iter(seen_cases),
+        ["blocked", "down", "halt", "way back", "way back found", "way back missing"]
+    );
 }
