@@ -150,7 +150,7 @@ impl Rollout {
             Vec::from_iter(named).join(", ")
         );
         Failure::new(Exit::Unknown, message).hint(
-            "the rollout goes on, so wait again or raise --timeout; an outdated instance is paused or cut off, and its log may say why",
+            "the rollout goes on, so wait again or raise --timeout; an outdated instance is paused, cut off or dead, and a new wait leaves it out after 10 s",
         )
     }
 }
@@ -256,7 +256,7 @@ async fn retry(client: &Client, halts: Vec<Halt>) -> Result<(), Failure> {
         output::note("note: no group has halted, so there is nothing to retry");
     }
     for Halt { group, attempt, key_revision } in halts {
-        let retried = Value::of(&Attempt { outcome: Outcome::Retried, ..attempt }).map_err(Failure::error)?;
+        let retried = Value::of(&Attempt { outcome: Outcome::Lifted, ..attempt }).map_err(Failure::error)?;
         let unchanged =
             WriteOptions { condition: Condition::IfMatch(key_revision), ..WriteOptions::default() };
         match unless_denied(client.put(&group.attempt_key(), retried, &unchanged).await) {

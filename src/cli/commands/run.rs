@@ -34,7 +34,7 @@ Examples:
   bellwether run config/web/ -- ./server                  start it with DB_HOST from db/host
   bellwether run config/base/ config/web/ -- ./server     later folders win
   bellwether run config/web/ --watch -- ./server          restart it after each release
-  bellwether run config/web/ --watch --group web --ready 'curl -fs localhost:8080/health' -- ./server
+  bellwether run config/web/ --watch --group web --ready 'curl -fsm5 localhost/health' -- ./server
                                                           restart one instance at a time
 
 The variables are named as by `bellwether export --output env`, and replace inherited ones. All are those of one \

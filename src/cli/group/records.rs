@@ -91,18 +91,23 @@ pub(crate) enum Outcome {
     Down {
         reason: String,
     },
-    /// `rollout --retry` has lifted the halt.
-    Retried,
+    /// `rollout --retry` or a change of the folders has lifted the halt.
+    Lifted,
 }
 
 impl Attempt {
     pub(crate) fn is_unsuccessful(&self) -> bool {
-        !matches!(self.outcome, Outcome::Ready | Outcome::Retried)
+        !matches!(self.outcome, Outcome::Ready | Outcome::Lifted)
     }
 
     /// Whether an instance whose folders are in this state must stay as it is.
     pub(crate) fn halts(&self, release: &Release) -> bool {
         self.is_unsuccessful() && self.release.includes(release, self.began_at)
+    }
+
+    /// Whether a later state shows a change of this attempt's own folders. That does not bring back a lost instance.
+    pub(crate) fn is_superseded_by(&self, later: &Release) -> bool {
+        !matches!(self.outcome, Outcome::Down { .. }) && !self.release.includes(later, u64::MAX)
     }
 
     /// The release for an instance that fails at its first start.

@@ -134,10 +134,15 @@ async fn the_guide_s_job_releases_only_the_newest_commit_and_notices_a_refused_v
     user.write("releaser", "made-up");
     user.run_ok(
         "set -e; bellwether user add releaser < releaser; bellwether role add releaser; bellwether user grant-role releaser releaser
-         bellwether role grant-permission releaser readwrite config/prod/ --prefix; bellwether auth enable < releaser
+         for prefix in config/prod/ groups/prod/ locks/; do bellwether role grant-permission releaser readwrite $prefix --prefix; done
+         bellwether put config/prod/web/pool 0; bellwether auth enable < releaser
          git init -q -b main origin; cd origin; mkdir base prod; touch prod/none.yaml; ln -s \"$(which true)\" validate",
     )
     .await;
+    let login = "export BELLWETHER_USER=releaser BELLWETHER_PASSWORD_FILE=releaser;";
+    let run = "exec bellwether run config/prod/web/ --watch --group prod/web --ready true -- sleep 600";
+    let _instance = user.start(&format!("{login} {run}"));
+    user.run_ok(&format!("{login} until bellwether rollout prod/ --wait; do sleep 0.1; done")).await;
     let merge_and_release = async |name: &str, yaml: &str| {
         user.write("origin/base/web.yaml", yaml);
         let commit = format!("git add .; git -c user.name=ci -c user.email=ci@example.org commit -qm {name}");
@@ -154,7 +159,7 @@ async fn the_guide_s_job_releases_only_the_newest_commit_and_notices_a_refused_v
     assert_eq!(user.run_ok("bellwether get config/prod/web/pool --user root:made-up").await.out, "2\n");
 
     let refused = merge_and_release("third", "JAVA_OPTS: a").await;
-    assert!(refused.code == Some(1) && refused.stderr.contains("--allow JAVA_OPTS"), "{refused:?}");
+    assert!(refused.code == Some(4) && refused.stderr.contains("--allow JAVA_OPTS"), "{refused:?}");
 }
 
 const NAMES: [&str; 4] = ["a", "a-b", "b", "ü ?"];

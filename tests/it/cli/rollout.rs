@@ -271,7 +271,11 @@ async fn while_no_start_works_further_releases_cost_no_instance() {
 
     release(&user, "three").await;
     wait_until(&user, "notes", "waits until a new instance is ready").await;
-    assert!(expect_wait(&user, "--timeout 200ms", 6).await.stderr.contains("--retry"));
+    let revision =
+        async || user.node.get(0, "/v1/keys?limit=1").await.json()["revision"].as_u64().expect("a revision");
+    let before = revision().await;
+    assert!(expect_wait(&user, "--timeout 2s", 6).await.stderr.contains("--retry"));
+    assert!(revision().await < before + 10, "a group that waits keeps writing");
     assert_eq!(starts(&user), ["two", "two", "one"]);
 
     user.run_ok("rm broken").await;
@@ -345,10 +349,11 @@ async fn a_paused_instance_is_outdated_even_after_a_deletion_and_a_compaction() 
     signal(&server, Signal::STOP);
     user.node.delete(0, "/key/web/old").await.expect(200);
     compact(&user).await;
-    assert!(expect_wait(&user, "--timeout 200ms", 6).await.stderr.contains("is outdated"));
+    // The wait outlasts the lease of the status.
+    assert!(expect_wait(&user, "--timeout 15s", 6).await.stderr.contains("is outdated"));
 
     signal(&server, Signal::CONT);
-    expect_wait(&user, "", 0).await;
+    wait_for_states(&user, &["current"]).await;
     assert_eq!(starts(&user), ["one"; 2]);
 }
 
@@ -362,6 +367,46 @@ async fn instances_with_folders_of_their_own_share_a_halt() {
     expect_wait(&user, "", 4).await;
     wait_until(&user, "notes", "the command stays at revision").await;
     assert_eq!(starts(&user), ["one", "one", "crash", "crash", "one"]);
+
+    // This host's folder is newer than the release to which it goes back.
+    user.put("hosts/c/port", "3").await;
+    let _newcomer = start(&user, "c", "hosts/c/ --group prod/web");
+    wait_until(&user, "log", "start c one").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_that_was_undone_is_tried_again() {
+    for flags in ["", "--group prod/web"] {
+        let user = user().await;
+        user.write("server", format!("[ -n \"$OLD\" ] || [ -e fixed ] || exit 9\n{SERVER}"));
+        user.put("web/old", "1").await;
+        let _server = start(&user, "a", flags);
+        wait_until(&user, "log", "ready a").await;
+        user.node.delete(0, "/key/web/old").await.expect(200);
+        wait_until(&user, "notes", "is back at revision").await;
+
+        // The refusal shows that the instance has seen a change.
+        user.run_ok("touch fixed; bellwether txn --put web/old=1 --put web/path=1").await;
+        wait_until(&user, "notes", "are refused").await;
+        let reply =
+            user.node.post(0, "/v1/txn", r#"{"then":[{"delete":"web/old"},{"delete":"web/path"}]}"#).await;
+        let revision = reply.expect(200).json()["revision"].as_u64().expect("a revision");
+        eventually(WAIT_TIMEOUT, async || {
+            let runs = user.read("revision-a").trim().parse::<u64>();
+            if runs.is_ok_and(|runs| runs >= revision) { Ok(()) } else { Err(user.read("notes")) }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_program_that_cannot_be_spawned_goes_back() {
+    let user = user().await;
+    let _server = start(&user, "a", "--allow PATH");
+    wait_until(&user, "log", "ready a").await;
+    user.put("web/path", "\"/nowhere\"").await;
+    wait_until(&user, "log", "stop a\nstart a one").await;
+    assert!(user.read("notes").contains("cannot run sh"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

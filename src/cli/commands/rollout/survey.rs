@@ -72,8 +72,15 @@ pub(super) struct Halt {
 struct Records {
     /// With the revision of its key.
     attempt: Option<(Attempt, u64)>,
-    /// Each with the revision at which the instance has joined.
-    statuses: Vec<(Status, u64)>,
+    statuses: Vec<Listed>,
+}
+
+/// A status, with the revisions of its key.
+#[derive(Clone)]
+struct Listed {
+    status: Status,
+    joined_at: u64,
+    written_at: u64,
 }
 
 /// The present state of each list of folders.
@@ -83,11 +90,15 @@ pub(super) struct Surveyor<'a> {
     client: &'a Client,
     prefix: String,
     reader: FolderReader,
+    /// The revision of the first read.
+    began_at: Option<u64>,
+    /// The instances that were outdated at the last read.
+    outdated: Vec<(Group, Listed)>,
 }
 
 impl<'a> Surveyor<'a> {
     pub(super) fn new(client: &'a Client, prefix: String) -> Self {
-        Self { client, prefix, reader: FolderReader::default() }
+        Self { client, prefix, reader: FolderReader::default(), began_at: None, outdated: Vec::new() }
     }
 
     /// The inner error is one that lasts.
@@ -97,10 +108,11 @@ impl<'a> Surveyor<'a> {
         else {
             return Ok(Err(missing_grants("read", std::slice::from_ref(&self.prefix))));
         };
-        let groups = match parse(&entries) {
+        let mut groups = match parse(&entries) {
             Ok(groups) => groups,
             Err(failure) => return Ok(Err(failure)),
         };
+        self.keep_outdated(&mut groups, keys.revision.expect("the groups were read"));
 
         let mut releases = Releases::new();
         for prefixes in groups.values().flat_map(Records::releases).map(Release::prefixes) {
@@ -122,12 +134,16 @@ impl<'a> Surveyor<'a> {
             losses: Vec::new(),
             deserted: Vec::new(),
         };
+        self.outdated.clear();
         for (group, records) in groups {
+            let is_outdated = |it: &&Listed| !it.status.read.is_same(&releases[&it.status.read.prefixes()]);
+            self.outdated
+                .extend(records.statuses.iter().filter(is_outdated).map(|it| (group.clone(), it.clone())));
             let halt = records.halt(&releases);
             let attempt = halt.map(|(attempt, _)| attempt);
-            survey
-                .rows
-                .extend(records.statuses.iter().map(|(status, _)| row(&group, status, attempt, &releases)));
+            survey.rows.extend(
+                records.statuses.iter().map(|Listed { status, .. }| row(&group, status, attempt, &releases)),
+            );
             if records.statuses.is_empty() {
                 survey.deserted.push(group.clone());
             }
@@ -143,6 +159,23 @@ impl<'a> Surveyor<'a> {
             .rows
             .sort_by_cached_key(|row| (row.group.clone(), row.instance.host.clone(), row.instance.pid));
         Ok(Ok(survey))
+    }
+
+    /// The status of a paused instance expires, while its program goes on with old variables. So an outdated instance
+    /// stays listed until it is back, or until a newer one has joined: on its host, or since the first read.
+    fn keep_outdated(&mut self, groups: &mut BTreeMap<Group, Records>, revision: u64) {
+        let began_at = *self.began_at.get_or_insert(revision);
+        for (group, old) in &self.outdated {
+            let replaces = |new: &Listed| {
+                let is_on_its_host = new.status.instance.host == old.status.instance.host;
+                new.status.instance == old.status.instance
+                    || new.joined_at > if is_on_its_host { old.written_at } else { began_at }
+            };
+            let statuses = &mut groups.entry(group.clone()).or_default().statuses;
+            if !statuses.iter().any(replaces) {
+                statuses.push(old.clone());
+            }
+        }
     }
 }
 
@@ -160,9 +193,11 @@ fn parse(entries: &[KeyValue]) -> Result<BTreeMap<Group, Records>, Failure> {
             Record::Attempt => {
                 records.attempt = Some((entry.value.parse().map_err(unreadable)?, entry.revision))
             }
-            Record::Status => {
-                records.statuses.push((entry.value.parse().map_err(unreadable)?, entry.create_revision))
-            }
+            Record::Status => records.statuses.push(Listed {
+                status: entry.value.parse().map_err(unreadable)?,
+                joined_at: entry.create_revision,
+                written_at: entry.revision,
+            }),
         }
     }
     Ok(groups)
@@ -172,13 +207,16 @@ impl Records {
     /// The releases whose folders matter.
     fn releases(&self) -> impl Iterator<Item = &Release> {
         let attempt = self.attempt.iter().filter(|(attempt, _)| attempt.is_unsuccessful());
-        self.statuses.iter().map(|(status, _)| &status.read).chain(attempt.map(|(it, _)| &it.release))
+        self.statuses
+            .iter()
+            .map(|Listed { status, .. }| &status.read)
+            .chain(attempt.map(|(it, _)| &it.release))
     }
 
     /// The attempt, if it keeps the current variables from the group.
     fn halt(&self, releases: &Releases) -> Option<&(Attempt, u64)> {
         let halt @ (attempt, written_at) = self.attempt.as_ref().filter(|(it, _)| it.is_unsuccessful())?;
-        let mut statuses = self.statuses.iter().map(|(status, _)| status);
+        let mut statuses = self.statuses.iter().map(|Listed { status, .. }| status);
         if attempt.outcome == Outcome::Open && statuses.any(|status| status.instance == attempt.instance) {
             return None;
         }
@@ -186,15 +224,15 @@ impl Records {
         let now = |release: &Release| &releases[&release.prefixes()];
         let is_current =
             |status: &Status| status.state == State::Current && status.read.is_same(now(&status.read));
-        let behind = Vec::from_iter(self.statuses.iter().filter(|(status, _)| !is_current(status)));
+        let behind = Vec::from_iter(self.statuses.iter().filter(|Listed { status, .. }| !is_current(status)));
         let halts = if behind.is_empty() {
             // The release has cost the group an instance, unless another has joined since, or that one has recovered.
-            let is_replaced = |(status, joined_at): &(Status, u64)| {
+            let is_replaced = |Listed { status, joined_at, .. }: &Listed| {
                 joined_at > written_at || status.instance == attempt.instance
             };
             attempt.halts(now(&attempt.release)) && !self.statuses.iter().any(is_replaced)
         } else {
-            behind.iter().any(|(status, _)| attempt.halts(now(&status.read)))
+            behind.iter().any(|Listed { status, .. }| attempt.halts(now(&status.read)))
         };
         halts.then_some(halt)
     }

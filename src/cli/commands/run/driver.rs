@@ -116,7 +116,7 @@ impl<'a> Driver<'a> {
             match action {
                 Action::Start(config, start, fault) => {
                     note_start(&config, start, fault);
-                    if let Some(code) = self.run_program(config, signals).await? {
+                    if let Some(code) = self.run_program(config, start, signals).await? {
                         return Ok(code);
                     }
                 }
@@ -134,11 +134,21 @@ impl<'a> Driver<'a> {
     async fn run_program(
         &mut self,
         config: Config<Shared>,
+        start: Start,
         signals: &mut Signals,
     ) -> Result<Option<u8>, Failure> {
         let Context { run, client, source, .. } = self.context;
         let job = Job::service(&run.command, config.variables.for_job(config.release.revision));
-        let mut service = Service::start(job, signals, run.stop_timeout)?;
+        let mut service = match Service::start(job, signals, run.stop_timeout) {
+            Ok(service) => service,
+            Err(failure) if start == Start::First => return Err(failure),
+            // The release may have changed PATH.
+            Err(failure) => {
+                output::note(format_args!("warning: {failure}"));
+                self.on_exit(failure.exit() as u8);
+                return Ok(None);
+            }
+        };
         self.probation = probation(run, config.clone());
 
         match service.next(signals, self.until_stop(&config.variables)).await {
@@ -165,9 +175,7 @@ impl<'a> Driver<'a> {
                 if exit.is_wanted {
                     return Ok(Some(exit.code));
                 }
-                // The program may have exited just as it was to be stopped.
-                let was_outdated = self.actions.pop_front().is_some();
-                self.handle(if was_outdated { Event::Stopped } else { Event::Exited(exit.code) });
+                self.on_exit(exit.code);
             }
         }
         Ok(None)
@@ -213,6 +221,12 @@ impl<'a> Driver<'a> {
             }
         }
         self.publish_status();
+    }
+
+    fn on_exit(&mut self, code: u8) {
+        // The program may have exited just as it was to be stopped.
+        let was_outdated = self.actions.pop_front().is_some();
+        self.handle(if was_outdated { Event::Stopped } else { Event::Exited(code) });
     }
 
     fn on_read(&mut self, snapshot: Snapshot) {
@@ -320,6 +334,10 @@ impl<'a> Driver<'a> {
                 format!("the command is back at revision {runs}, because revision {revision} failed: {why}")
             }
             (_, Some(why)) => format!("the command stays at revision {runs}, because {why}"),
+            // Between two turns, the reason is not known, but is likely to be the same.
+            (State::Waiting, None) => {
+                return self.warning.iter_mut().for_each(|(_, due)| *due = Instant::now() + WARNING_INTERVAL);
+            }
             (_, None) => return self.warning = None,
         };
         if self.warning.as_ref().is_none_or(|(known, due)| *known != text || *due <= Instant::now()) {

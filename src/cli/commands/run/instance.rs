@@ -99,7 +99,7 @@ pub(super) enum Request {
     /// Writes the attempt, if the lock is still held and nobody has written one since the claim.
     Record(Attempt),
     /// Gives the attempt its outcome unless somebody has replaced it, and then releases the lock.
-    Finish(Option<Attempt>),
+    Finish(Option<(Attempt, Outcome)>),
     /// Releases the lock, and waits until somebody changes the attempt.
     AwaitRetry,
     /// Keeps the lock, and waits until any key of the group changes.
@@ -145,8 +145,8 @@ enum Turn {
     Claiming,
     Recording(Attempt),
     Holding,
-    /// It holds the lock, and waits for another instance: one that starts, or one in place of that of the attempt.
-    Blocked(Option<Attempt>),
+    /// It holds the lock, and waits until another instance is ready.
+    Blocked,
     Finishing,
     /// The group does not take this release, because of the attempt.
     Halted(Release, Attempt),
@@ -169,6 +169,9 @@ pub(super) struct Instance<V> {
     /// The release that failed here. In a group, it is forgotten once an attempt records that, so that a retry counts.
     failed: Option<(Release, Fault)>,
     turn: Turn,
+    /// The attempt for whose lost instance the last turn had to wait. It is kept until the next turn, because a status
+    /// that changed in between would end the wait again and again.
+    loss: Option<Attempt>,
     /// This instance's attempt, until its outcome is written.
     attempt: Option<Attempt>,
 }
@@ -188,6 +191,7 @@ impl<V: Clone + PartialEq> Instance<V> {
             fallbacks: Vec::new(),
             failed: None,
             turn: Turn::Idle,
+            loss: None,
             attempt: None,
         }
     }
@@ -248,7 +252,7 @@ impl<V: Clone + PartialEq> Instance<V> {
         match (self.fault_of(&self.newest.release), &self.turn, &self.identity) {
             (Some(fault), ..) => (State::Failed, Some(fault.to_string())),
             (_, Turn::Halted(_, attempt), Some(identity)) => attempt.state_of(identity),
-            (_, Turn::Blocked(Some(attempt)), _) => {
+            _ if let Some(attempt) = &self.loss => {
                 let remedy = "The group waits until a new instance is ready, or for rollout --retry";
                 (State::Waiting, Some(format!("{}. {remedy}", attempt.reason())))
             }
@@ -258,17 +262,18 @@ impl<V: Clone + PartialEq> Instance<V> {
     }
 
     /// This instance's attempt with its outcome, if that is known.
-    pub(super) fn concluded_attempt(&self) -> Option<Attempt> {
+    pub(super) fn concluded_attempt(&self) -> Option<(Attempt, Outcome)> {
         let attempt = self.attempt.clone()?;
         let outcome = match self.fault_of(&attempt.release) {
             Some(fault) if self.start == Start::WayBack && matches!(self.program, Program::Down(_)) => {
                 Outcome::Down { reason: fault.to_string() }
             }
+            Some(_) if attempt.is_superseded_by(&self.newest.release) => Outcome::Lifted,
             Some(fault) => Outcome::Failed { reason: fault.to_string() },
             None if self.is_ready() => Outcome::Ready,
             None => return None,
         };
-        Some(Attempt { outcome, ..attempt })
+        Some((attempt, outcome))
     }
 
     /// Takes the next step towards the newest variables.
@@ -278,9 +283,12 @@ impl<V: Clone + PartialEq> Instance<V> {
         }
         if self.newest.variables.as_ref() == Ok(&self.config.variables) {
             self.config.release = self.newest.release.clone();
-            // The way back may lead to the very values that have failed, which work after all.
-            self.failed.take_if(|(release, _)| release.is_same(&self.newest.release));
         }
+        // A failure no longer counts once the folders have changed, even if a deletion brings their state back. The way
+        // back may also lead to the very values that have failed, which work after all.
+        let (newest, has_next) = (&self.newest.release, self.next().is_some());
+        self.failed
+            .take_if(|(failed, _)| if failed.is_same(newest) { !has_next } else { self.attempt.is_none() });
 
         let next = self.next();
         let has_failed = self.fault_of(&self.newest.release).is_some();
@@ -297,6 +305,12 @@ impl<V: Clone + PartialEq> Instance<V> {
                 self.turn = Turn::Claiming;
                 Some(Action::Ask(Request::Claim))
             }
+            // After an undo, no attempt replaces this one, which would halt the same deletion months later.
+            Turn::Halted(_, halt) if halt.is_superseded_by(&self.newest.release) => {
+                let lifted = (halt.clone(), Outcome::Lifted);
+                self.turn = Turn::Finishing;
+                Some(Action::Ask(Request::Finish(Some(lifted))))
+            }
             Turn::Holding if self.is_ready() || self.attempt.is_none() => {
                 self.turn = Turn::Finishing;
                 Some(Action::Ask(Request::Finish(self.concluded_attempt())))
@@ -309,6 +323,7 @@ impl<V: Clone + PartialEq> Instance<V> {
         assert!(matches!(self.turn, Turn::Claiming), "a turn answers a claim");
         self.newest = reading;
         self.turn = Turn::Holding;
+        self.loss = None;
         let next = self.next()?;
         let Peers { attempt: latest, is_one_starting, last_join } = peers;
 
@@ -327,7 +342,8 @@ impl<V: Clone + PartialEq> Instance<V> {
             |it: &Attempt| matches!(it.outcome, Outcome::Down { .. }) && last_join <= Some(it.began_at);
         let loss = latest.clone().filter(is_unreplaced);
         if self.is_ready() && self.fault_of(&next.release).is_none() && (is_one_starting || loss.is_some()) {
-            self.turn = Turn::Blocked(loss);
+            self.turn = Turn::Blocked;
+            self.loss = loss;
             return Some(Action::Ask(Request::AwaitPeers));
         }
 
@@ -433,8 +449,13 @@ impl<V: Clone + PartialEq> Instance<V> {
         self.failed.as_ref().filter(|(failed, _)| failed.is_same(release)).map(|(_, fault)| *fault)
     }
 
+    /// The first try may have passed the readiness command too, so the second must prove more.
     pub(super) fn is_ready(&self) -> bool {
-        matches!(self.program, Program::Ready | Program::Settled)
+        match self.program {
+            Program::Ready => self.start != Start::SecondTry,
+            Program::Settled => true,
+            _ => false,
+        }
     }
 
     /// Without a readiness command, nothing speaks against a release that has run for a few seconds.

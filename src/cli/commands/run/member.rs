@@ -78,13 +78,12 @@ impl<'a> Member<'a> {
     }
 
     /// This needs no lock, so an instance that has lost it in an outage still lifts the halt of its own attempt.
-    pub(super) async fn finish(&self, attempt: Option<Attempt>) {
-        if let Some(attempt) = attempt {
+    pub(super) async fn finish(&self, conclusion: Option<(Attempt, Outcome)>) {
+        if let Some((attempt, outcome)) = conclusion {
             let key = self.group.attempt_key();
-            let open = value_of(&Attempt { outcome: Outcome::Open, ..attempt.clone() });
-            let txn = Txn::new()
-                .when(Compare::value(&key, Is::Equal, &open))
-                .then(Op::put(&key, value_of(&attempt)));
+            let unchanged = Compare::value(&key, Is::Equal, &value_of(&attempt));
+            let txn =
+                Txn::new().when(unchanged).then(Op::put(&key, value_of(&Attempt { outcome, ..attempt })));
             self.persist(async || self.client.txn(&txn, &WriteOptions::default()).await).await;
         }
         self.release();

@@ -54,49 +54,47 @@ impl<'a> Source<'a> {
     /// Reads the newest state. `client` decides whether that needs a quorum.
     pub(super) async fn read(&self, client: &Client, min_revision: Option<u64>) -> Result<Snapshot, Error> {
         let mut reader = self.reader.borrow().clone();
-        let mut snapshot =
-            self.read_with(client, &mut reader, Keys { min_revision, ..Keys::default() }).await?;
+        let mut keys = Keys { min_revision, ..Keys::default() };
+        let folders = reader.read_all(client, &mut keys, &self.run.folders).await?;
+        let release = Release::of(&folders, keys.revision.expect("a folder was read"));
+        let mut snapshot = Snapshot { keys, folders, release };
         self.reader.replace(reader);
 
-        let unchanged = self.last.borrow().clone().filter(|last| last.is_same(&snapshot.release));
-        snapshot.release.revision = match unchanged {
-            Some(last) => last.revision,
-            None => revision_of_release(client, &snapshot).await?,
+        let last = self.last.borrow().clone();
+        snapshot.release.revision = match last {
+            Some(last) if last.is_same(&snapshot.release) => last.revision,
+            last => revision_of_release(client, &snapshot, last.map(|last| last.revision)).await?,
         };
         self.last.replace(Some(snapshot.release.clone()));
         Ok(snapshot)
     }
 
-    /// The variables of an earlier release, if the history still has them and they can be used.
+    /// The variables of an earlier release, if the history still has them and they can be used. It may be that of an
+    /// instance with other folders, so those that it does not name are read as they are now.
     pub(super) async fn read_earlier(
         &self,
-        release: &Release,
+        earlier: &Release,
     ) -> Result<Option<Config<Rc<Variables>>>, Error> {
-        let read_at = async |revision| {
-            let keys = Keys { revision: Some(revision), ..Keys::default() };
-            self.read_with(self.client, &mut FolderReader::default(), keys).await
+        let read_at = async |prefix: &String, revision| {
+            let keys = FolderReader::default()
+                .read(self.client, &mut Keys { revision, ..Keys::default() }, prefix)
+                .await?;
+            Ok(Folder { prefix: prefix.clone(), keys })
         };
-        // The release may be months old, and still have been current when the history begins.
-        let snapshot = match read_at(release.revision).await {
-            Err(Error::Compacted { oldest: Some(oldest), .. }) => read_at(oldest).await?,
-            read => read?,
-        };
-        if !release.includes(&snapshot.release, snapshot.read_at()) {
-            return Ok(None);
+        let mut folders = Vec::new();
+        for prefix in &self.run.folders {
+            let revision = earlier.prefixes().contains(prefix).then_some(earlier.revision);
+            folders.push(match read_at(prefix, revision).await {
+                // The release may be months old, and still have been current when the history begins.
+                Err(Error::Compacted { oldest: oldest @ Some(_), .. }) => read_at(prefix, oldest).await?,
+                read => read?,
+            });
         }
-        let release = Release { revision: release.revision, ..snapshot.release.clone() };
-        Ok(self.config(&snapshot).ok().map(|config| Config { release, ..config }))
-    }
 
-    async fn read_with(
-        &self,
-        client: &Client,
-        reader: &mut FolderReader,
-        mut keys: Keys,
-    ) -> Result<Snapshot, Error> {
-        let folders = reader.read_all(client, &mut keys, &self.run.folders).await?;
-        let release = Release::of(&folders, keys.revision.expect("a folder was read"));
-        Ok(Snapshot { keys, folders, release })
+        let release = Release::of(&folders, earlier.revision);
+        let variables =
+            Variables::of(&folders, &self.run.naming).ok().filter(|_| earlier.includes(&release, u64::MAX));
+        Ok(variables.map(|variables| Config { release, variables: Rc::new(variables) }))
     }
 
     /// Reads the folders again, as soon as they have changed. No error ends this wait, because that would end the
@@ -126,9 +124,13 @@ impl<'a> Source<'a> {
 
 /// The revision by which users know a release: that of its newest setting, which `apply` has printed. If a key was
 /// deleted later, or the history cannot tell, it is the revision of the read.
-async fn revision_of_release(client: &Client, snapshot: &Snapshot) -> Result<u64, Error> {
+async fn revision_of_release(
+    client: &Client,
+    snapshot: &Snapshot,
+    previous: Option<u64>,
+) -> Result<u64, Error> {
     let newest = snapshot.release.folders.iter().map(|folder| folder.newest).max().unwrap_or_default();
-    if newest == 0 || newest == snapshot.read_at() {
+    if newest <= previous.unwrap_or_default() || newest == snapshot.read_at() {
         return Ok(snapshot.read_at());
     }
 

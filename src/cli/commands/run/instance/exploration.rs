@@ -133,11 +133,10 @@ impl World {
         self.attempt_version += 1;
     }
 
-    fn conclude(&mut self, attempt: Option<Attempt>) {
-        let is_own = |it: &Attempt| self.attempt == Some(Attempt { outcome: Outcome::Open, ..it.clone() });
-        if let Some(attempt) = attempt.filter(is_own) {
-            self.seen_cases.extend(matches!(attempt.outcome, Outcome::Down { .. }).then_some("down"));
-            self.write_attempt(attempt);
+    fn conclude(&mut self, conclusion: Option<(Attempt, Outcome)>) {
+        if let Some((attempt, outcome)) = conclusion.filter(|(it, _)| self.attempt.as_ref() == Some(it)) {
+            self.seen_cases.extend(matches!(outcome, Outcome::Down { .. }).then_some("down"));
+            self.write_attempt(Attempt { outcome, ..attempt });
         }
     }
 
@@ -146,7 +145,7 @@ impl World {
         let is_alive = self.processes.iter().flatten().any(|it| it.identity == attempt.instance);
         if attempt.outcome != Outcome::Open || !is_alive {
             self.triers.clear();
-            self.write_attempt(Attempt { outcome: Outcome::Retried, ..attempt });
+            self.write_attempt(Attempt { outcome: Outcome::Lifted, ..attempt });
         }
     }
 
