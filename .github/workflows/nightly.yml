@@ -26,7 +26,7 @@ jobs:
           - {name: source, steps: warnings documentation licences advisories protobuf}
           - {name: simulation, steps: simulation seeds}
           - {name: fuzz, steps: fuzz}
-          - {name: processes, steps: volumes long tours queue traffic}
+          - {name: processes, steps: volumes long tours queue traffic releases}
           - {name: grader, steps: grader laptop}
           - {name: load, steps: benches sizing churn floods overload soak health}
           - {name: etcd, steps: etcd robustness}
