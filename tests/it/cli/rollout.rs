@@ -384,10 +384,17 @@ async fn a_deletion_that_was_undone_is_tried_again() {
         wait_until(&user, "log", "ready a").await;
         user.node.delete(0, "/key/web/old").await.expect(200);
         wait_until(&user, "notes", "is back at revision").await;
+        if !flags.is_empty() {
+            expect_wait(&user, "", 4).await;
+        }
 
         // The refusal shows that the instance has seen a change.
         user.run_ok("touch fixed; bellwether txn --put web/old=1 --put web/path=1").await;
         wait_until(&user, "notes", "are refused").await;
+        if !flags.is_empty() {
+            user.run_ok("until bellwether get groups/prod/web/attempt | grep lifted; do sleep 0.1; done")
+                .await;
+        }
         let reply =
             user.node.post(0, "/v1/txn", r#"{"then":[{"delete":"web/old"},{"delete":"web/path"}]}"#).await;
         let revision = reply.expect(200).json()["revision"].as_u64().expect("a revision");

@@ -305,12 +305,7 @@ impl<V: Clone + PartialEq> Instance<V> {
                 self.turn = Turn::Claiming;
                 Some(Action::Ask(Request::Claim))
             }
-            // After an undo, no attempt replaces this one, which would halt the same deletion months later.
-            Turn::Halted(_, halt) if halt.is_superseded_by(&self.newest.release) => {
-                let lifted = (halt.clone(), Outcome::Lifted);
-                self.turn = Turn::Finishing;
-                Some(Action::Ask(Request::Finish(Some(lifted))))
-            }
+            Turn::Halted(_, halt) => self.lift_if_superseded(halt.clone()),
             Turn::Holding if self.is_ready() || self.attempt.is_none() => {
                 self.turn = Turn::Finishing;
                 Some(Action::Ask(Request::Finish(self.concluded_attempt())))
@@ -324,8 +319,10 @@ impl<V: Clone + PartialEq> Instance<V> {
         self.newest = reading;
         self.turn = Turn::Holding;
         self.loss = None;
-        let next = self.next()?;
         let Peers { attempt: latest, is_one_starting, last_join } = peers;
+        let Some(next) = self.next() else {
+            return latest.filter(|_| self.attempt.is_none()).and_then(|it| self.lift_if_superseded(it));
+        };
 
         // An open attempt of its own is one whose write was not confirmed.
         let instance = self.identity.clone().expect("only a member claims a turn");
@@ -360,6 +357,15 @@ impl<V: Clone + PartialEq> Instance<V> {
         };
         self.turn = Turn::Recording(attempt.clone());
         Some(Action::Ask(Request::Record(attempt)))
+    }
+
+    /// After an undo, nobody restarts, so no attempt replaces a failed one. That would halt the same deletion months later.
+    fn lift_if_superseded(&mut self, attempt: Attempt) -> Option<Action<V>> {
+        if !attempt.is_unsuccessful() || !attempt.is_superseded_by(&self.newest.release) {
+            return None;
+        }
+        self.turn = Turn::Finishing;
+        Some(Action::Ask(Request::Finish(Some((attempt, Outcome::Lifted)))))
     }
 
     fn on_recorded(&mut self, is_written: bool) -> Option<Action<V>> {
