@@ -1,11 +1,11 @@
 #!/usr/bin/env python3
 """Measures how a rollout grows with its group: the time from a release to the end of `rollout --wait`, and the requests.
 
-Usage: bench/rollout.py PROGRAM [ROUNDS]
+Usage: bench/rollout.py PROGRAM [ROUNDS], with a release build on an idle machine
 
 The instances run `sleep` and are ready at once, so the time is that of Bellwether and of starting processes. They share
-the machine with three nodes. An idle instance also sends requests, to renew its lease and to probe the nodes of its
-watches. These are counted apart, because their number depends only on the time.
+the machine with three nodes. Some requests are periodic: an instance renews its leases, probes the nodes of its watches,
+and polls its place in the lock's queue. Their number grows with both the group and the time, so it is shown apart.
 """
 
 import contextlib
@@ -26,8 +26,10 @@ from testkit import eventually
 SIZES = (10, 100)
 ROUNDS = 5
 START_SECONDS = 120
-KEEPALIVES = re.compile(r"/livez|/renew|/keepalive")
-COUNT = re.compile(r'^bellwether_request_duration_seconds_count\{method="(\w+)",route="([^"]*)".*\} (\d+)$', re.MULTILINE)
+PERIODIC = {"GET /livez", "PUT /v1/leases/{lease}", "GET /v1/changes", "GET /key/{key}"}
+COUNT = re.compile(
+    r'^bellwether_request_duration_seconds_count\{method="(\w+)",route="([^"]*)".*\} (\d+)$', re.MULTILINE
+)
 
 
 def requests(nodes: Launcher) -> Counter[str]:
@@ -65,7 +67,7 @@ def measure(nodes: Launcher, size: int, rounds: int) -> list[float]:
             run("rollout", name, "--wait")
             seconds = time.perf_counter() - began
             sent = requests(nodes) - before
-            work = sum(count for route, count in sent.items() if not KEEPALIVES.search(route))
+            work = sum(count for route, count in sent.items() if route not in PERIODIC)
             results.append((seconds, work, sent.total()))
         print(f"{size} instances, last round: {dict(sent.most_common())}", file=sys.stderr)
     return [statistics.median(column) for column in zip(*results, strict=True)]
@@ -77,7 +79,7 @@ def main(program: str, rounds: int) -> None:
         few, many = (measure(nodes, size, rounds) for size in SIZES)
 
     print(f"| | {SIZES[0]} instances | {SIZES[1]} instances | ratio |\n|---|---:|---:|---:|")
-    labels = ("seconds", "requests, without renewals and probes", "all requests")
+    labels = ("seconds", "requests, without the periodic ones", "all requests")
     for label, small, large in zip(labels, few, many, strict=True):
         print(f"| {label} | {small:.4g} | {large:.4g} | {large / small:.1f} |")
 

@@ -91,7 +91,7 @@ pub(crate) enum End {
     Stopped(Error),
 }
 
-/// What ends a wait for a running command.
+/// The event that ends a wait for a running command.
 pub(crate) enum Wake<T> {
     /// Its first process has exited.
     Exited(io::Result<ExitStatus>),

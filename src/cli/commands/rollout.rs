@@ -137,7 +137,7 @@ impl Rollout {
 
     fn timed_out(&self, survey: &Survey) -> Failure {
         let behind = Vec::from_iter(survey.rows.iter().filter(|row| !row.is_current()));
-        // Those that only wait are not the cause.
+        // Instances that only wait are not the cause.
         let mut named = behind.clone();
         named.sort_by_key(|row| row.state == State::Waiting && row.reason.is_none());
         let named =

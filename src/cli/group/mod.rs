@@ -32,7 +32,7 @@ const MAX_NAME_BYTES: usize = 200;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Group(String);
 
-/// What a key of a group holds.
+/// The kind of a group's key.
 pub(crate) enum Record {
     Attempt,
     Status,

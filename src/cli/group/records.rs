@@ -30,7 +30,7 @@ impl Display for Identity {
     }
 }
 
-/// What an instance says about itself.
+/// An instance's report about itself.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 pub(crate) struct Status {
     pub instance: Identity,
@@ -72,7 +72,7 @@ pub(crate) struct Attempt {
     pub release: Release,
     /// The store's revision when the turn began.
     pub began_at: u64,
-    /// What the instance ran before.
+    /// The release that the instance ran before.
     pub previous: Option<Release>,
     #[serde(flatten)]
     pub outcome: Outcome,

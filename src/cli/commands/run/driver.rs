@@ -34,7 +34,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type Shared = Rc<Variables>;
 
-/// What a request to the group returns.
+/// The result of a request to the group.
 enum Reply {
     Turn(Snapshot, Peers),
     Other(Event<Shared>),

@@ -45,7 +45,7 @@ pub(super) struct Reading<V> {
     pub variables: Result<V, String>,
 }
 
-/// What the group's keys say.
+/// A summary of the group's keys.
 #[derive(Default)]
 pub(super) struct Peers {
     pub attempt: Option<Attempt>,

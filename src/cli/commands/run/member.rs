@@ -119,7 +119,7 @@ impl<'a> Member<'a> {
         }
     }
 
-    /// Reads the keys of the group. Whatever else somebody has put there is ignored.
+    /// Reads the keys of the group. Foreign keys and values are ignored.
     async fn peers(&self) -> Result<Peers, Error> {
         let listing =
             self.client.list(&KeyRange::prefix(self.group.prefix()), &ReadOptions::default()).await?;

@@ -82,7 +82,7 @@ struct World {
     /// No start works, whatever its variables.
     is_database_down: bool,
     has_database_failed: bool,
-    /// Who has restarted for each revision that never gets ready, since the last retry.
+    /// The processes that have restarted for each revision that never gets ready, since the last retry.
     triers: BTreeMap<u64, BTreeSet<u32>>,
     seen_cases: BTreeSet<&'static str>,
 }
