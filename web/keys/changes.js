@@ -6,7 +6,7 @@ import { readGroups } from "../shared/groups.js";
 import { makeHalt } from "../shared/halt.js";
 import { sameCluster } from "../shared/http.js";
 import { makeWarning } from "../shared/read.js";
-import { mayReadAll } from "../shared/rights.js";
+import { areRightsKnown, mayReadAll } from "../shared/rights.js";
 import { makeEntry, readChanges } from "./change-entry.js";
 
 /** The revisions that are shown at first, and that each click adds. */
@@ -130,7 +130,7 @@ export function makeChanges(desk, { open, changed }) {
 
   /** The changes do not wait for this, and they report an outage. */
   const showHalts = async (own) => {
-    if (!own.node.says || !mayReadAll(own.prefix)) return;
+    if (!own.node.says || !areRightsKnown() || !mayReadAll(own.prefix)) return;
     const overlaps = (folder) => folder.startsWith(own.prefix) || own.prefix.startsWith(folder);
     const halted = await readGroups(own.node, { onlyHalted: true }).catch(() => own.halted);
     own.halted = halted.filter(({ halt }) => halt.folders.some(overlaps));
