@@ -104,7 +104,7 @@ function matches({ keys: count, newest }, keys) {
 
 function reasonOf({ instance: { host, pid }, release: { revision }, outcome, reason }) {
   if (outcome === "down") {
-    return `${host} pid ${pid} is down, as both revision ${revision} and its previous variables failed: ${reason}`;
+    return `${host} pid ${pid} is down, as revision ${revision} failed and it could not go back: ${reason}`;
   }
   return outcome === "failed"
     ? `revision ${revision} failed on ${host} pid ${pid}: ${reason}`

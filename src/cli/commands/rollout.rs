@@ -19,6 +19,8 @@ use crate::cli::{Exit, Failure};
 
 /// The least time between two reads, because a large group changes its keys all the time.
 const READ_INTERVAL: Duration = Duration::from_millis(200);
+/// A wait that only a person or a supervisor can end lasts this long, which is enough for the supervisor.
+const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// The instances that an error names.
 const NAMED_INSTANCES: usize = 3;
 
@@ -31,7 +33,7 @@ Examples:
 An instance is a process of `bellwether run --watch --group NAME`. It is listed until 10 s after its last sign of life.
 
 With --wait, the exit code is 0 once every instance is ready with the current variables of its folders. It is 4 if a \
-group has halted or an instance refuses the variables, and 6 at the time limit. If there is no instance, or none is left in one of the \
+group has halted or an instance refuses the variables, and 6 at the time limit, or 20 s after only silent or lost instances hold it up. If there is no instance, or none is left in one of the \
 groups, it is 3.";
 
 #[derive(Debug, clap::Args)]
@@ -90,12 +92,12 @@ impl Rollout {
     }
 
     async fn wait(&self, client: &Client, surveyor: &mut Surveyor<'_>) -> Result<(), Failure> {
-        let deadline = Instant::now() + self.timeout;
+        let began = Instant::now();
         // The first read has its own time limit, and its error shows at once.
         let mut survey = surveyor.read().await??;
         note_progress(None, &survey);
 
-        let mut outage = Outage::default();
+        let (mut outage, mut stuck_since) = (Outage::default(), None);
         let end = loop {
             if let Some(failure) = obstacle(&survey) {
                 break Err(failure);
@@ -103,9 +105,13 @@ impl Rollout {
             if survey.rows.iter().all(Row::is_current) {
                 break Ok(());
             }
+            stuck_since = survey.is_stuck().then(|| stuck_since.unwrap_or_else(Instant::now));
+            let limit =
+                stuck_since.map_or(self.timeout, |since| self.timeout.min(since - began + STUCK_TIMEOUT));
+            let deadline = began + limit;
             let Ok(next) = timeout_at(deadline, next_survey(client, surveyor, &survey, &mut outage)).await
             else {
-                break Err(self.timed_out(&survey));
+                break Err(Self::timed_out(&survey, limit));
             };
             let next = next?;
             note_progress(Some(&survey), &next);
@@ -135,7 +141,7 @@ impl Rollout {
         })
     }
 
-    fn timed_out(&self, survey: &Survey) -> Failure {
+    fn timed_out(survey: &Survey, after: Duration) -> Failure {
         let behind = Vec::from_iter(survey.rows.iter().filter(|row| !row.is_current()));
         // Instances that only wait are not the cause.
         let mut named = behind.clone();
@@ -144,11 +150,16 @@ impl Rollout {
             named.iter().take(NAMED_INSTANCES).map(|row| format!("{} is {}", row.name(), row.describe()));
         let message = format!(
             "after {:?}, {} of {} instances do not run the current variables: {}",
-            self.timeout,
+            Duration::from_millis(after.as_millis() as u64),
             behind.len(),
             survey.rows.len(),
             Vec::from_iter(named).join(", ")
         );
+        if let Some(Halt { group, .. }) = survey.losses.first().filter(|_| survey.is_stuck()) {
+            return Failure::new(Exit::Unknown, message).hint(format!(
+                "start the lost instance again, or go on without it: `bellwether rollout {group} --retry --wait`"
+            ));
+        }
         Failure::new(Exit::Unknown, message).hint(
             "the rollout goes on, so wait again or raise --timeout; an outdated instance is paused, cut off or dead, and a new wait leaves it out after 10 s",
         )

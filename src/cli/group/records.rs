@@ -87,7 +87,7 @@ pub(crate) enum Outcome {
     Failed {
         reason: String,
     },
-    /// The previous variables have failed too, so the instance has ended, and the cause may lie outside the release.
+    /// The instance has ended, as when its previous variables have failed too. The cause may lie outside the release.
     Down {
         reason: String,
     },
@@ -130,7 +130,7 @@ impl Attempt {
             Outcome::Failed { reason } => format!("revision {revision} failed on {instance}: {reason}"),
             Outcome::Down { reason } => {
                 format!(
-                    "{instance} is down, as both revision {revision} and its previous variables failed: {reason}"
+                    "{instance} is down, as revision {revision} failed and it could not go back: {reason}"
                 )
             }
             _ => format!("{instance} was stopped or cut off before it was ready with revision {revision}"),

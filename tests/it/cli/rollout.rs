@@ -285,6 +285,66 @@ async fn while_no_start_works_further_releases_cost_no_instance() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_starts_during_a_halt_gets_the_correction() {
+    let user = user().await;
+    let _group = start_group(&user, "").await;
+    release(&user, "crash").await;
+    expect_wait(&user, "", 4).await;
+    user.run_ok("touch fixed hold-crash").await;
+    let _newcomer = start(&user, "d", "--group prod/web --ready-timeout 1h");
+    wait_until(&user, "log", "start d crash").await;
+
+    release(&user, "two").await;
+    expect_wait(&user, "", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_failure_halts_those_that_still_wait() {
+    let user = user().await;
+    let _group = start_group(&user, "").await;
+    // The second one stays in its turn until the first one has gone back.
+    user.write("next", SERVER.replace("die-$MODE", "die-$1-$MODE").replace("hold-$MODE", "hold-$1-$MODE"));
+    user.run_ok("mv next server").await;
+    ["a", "b", "c"].iter().for_each(|name| user.write(&format!("hold-{name}-two"), ""));
+    release(&user, "two").await;
+    wait_until(&user, "log", " two").await;
+    let first = ["a", "b", "c"][first_in_log(&user)];
+    user.run_ok(&format!("rm hold-{first}-two")).await;
+    eventually(WAIT_TIMEOUT, async || if starts(&user).len() == 2 { Ok(()) } else { Err(user.read("log")) })
+        .await;
+    user.write(&format!("die-{first}-two"), "");
+    wait_for_states(&user, &["failed", "starting", "waiting"]).await;
+
+    user.run_ok("rm hold-*").await;
+    wait_for_states(&user, &["current", "failed", "halted"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_goes_on_without_an_instance_that_is_stopped() {
+    let user = user().await;
+    let group = ["a", "b"]
+        .map(|name| start(&user, name, &format!("--group prod/web --register s/{name} 1 --drain 2s")));
+    wait_for_states(&user, &["current"; 2]).await;
+    signal(&group[0], Signal::TERM);
+    release(&user, "two").await;
+    expect_wait(&user, "", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_that_ends_an_instance_costs_no_second_one() {
+    let user = user().await;
+    let _group = start_group(&user, "").await;
+    user.write("quitter", SERVER.replace("exit 9", "exit 0"));
+    user.run_ok("mv quitter server").await;
+    release(&user, "crash").await;
+    expect_wait(&user, "", 4).await;
+
+    user.put("web/other", "1").await;
+    wait_until(&user, "notes", "waits until a new instance is ready").await;
+    assert_eq!(starts(&user), ["crash"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_has_lost_all_instances_fails_the_wait() {
     let user = user().await;
     let [_web, api] = ["web", "api"].map(|name| start(&user, name, &format!("--group prod/{name}")));

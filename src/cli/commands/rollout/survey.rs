@@ -24,6 +24,13 @@ pub(super) struct Survey {
 }
 
 impl Survey {
+    /// Whether the instances that are behind need help from outside: they are silent, or wait for a lost one.
+    pub(super) fn is_stuck(&self) -> bool {
+        let has_loss = |row: &Row| self.losses.iter().any(|loss| loss.group.to_string() == row.group);
+        let is_stuck = |row: &Row| row.is_silent || (row.state == State::Waiting && has_loss(row));
+        self.rows.iter().filter(|row| !row.is_current()).all(is_stuck)
+    }
+
     pub(super) fn find(&self, instance: &Identity) -> Option<&Row> {
         self.rows.iter().find(|row| row.instance == *instance)
     }
@@ -40,6 +47,9 @@ pub(super) struct Row {
     pub runs: u64,
     pub state: State,
     pub reason: Option<String>,
+    /// Its status has expired during the wait.
+    #[serde(skip)]
+    pub is_silent: bool,
 }
 
 impl Row {
@@ -81,6 +91,7 @@ struct Listed {
     status: Status,
     joined_at: u64,
     written_at: u64,
+    is_silent: bool,
 }
 
 /// The present state of each list of folders.
@@ -92,13 +103,13 @@ pub(super) struct Surveyor<'a> {
     reader: FolderReader,
     /// The revision of the first read.
     began_at: Option<u64>,
-    /// The instances that were outdated at the last read.
-    outdated: Vec<(Group, Listed)>,
+    /// The instances that were not current at the last read.
+    behind: Vec<(Group, Listed)>,
 }
 
 impl<'a> Surveyor<'a> {
     pub(super) fn new(client: &'a Client, prefix: String) -> Self {
-        Self { client, prefix, reader: FolderReader::default(), began_at: None, outdated: Vec::new() }
+        Self { client, prefix, reader: FolderReader::default(), began_at: None, behind: Vec::new() }
     }
 
     /// The inner error is one that lasts.
@@ -112,7 +123,7 @@ impl<'a> Surveyor<'a> {
             Ok(groups) => groups,
             Err(failure) => return Ok(Err(failure)),
         };
-        self.keep_outdated(&mut groups, keys.revision.expect("the groups were read"));
+        self.keep_silent(&mut groups, keys.revision.expect("the groups were read")).await?;
 
         let mut releases = Releases::new();
         for prefixes in groups.values().flat_map(Records::releases).map(Release::prefixes) {
@@ -134,16 +145,14 @@ impl<'a> Surveyor<'a> {
             losses: Vec::new(),
             deserted: Vec::new(),
         };
-        self.outdated.clear();
+        self.behind.clear();
         for (group, records) in groups {
-            let is_outdated = |it: &&Listed| !it.status.read.is_same(&releases[&it.status.read.prefixes()]);
-            self.outdated
-                .extend(records.statuses.iter().filter(is_outdated).map(|it| (group.clone(), it.clone())));
             let halt = records.halt(&releases);
-            let attempt = halt.map(|(attempt, _)| attempt);
-            survey.rows.extend(
-                records.statuses.iter().map(|Listed { status, .. }| row(&group, status, attempt, &releases)),
-            );
+            for listed in &records.statuses {
+                let row = row(&group, listed, halt.map(|(attempt, _)| attempt), &releases);
+                self.behind.extend((!row.is_current()).then(|| (group.clone(), listed.clone())));
+                survey.rows.push(row);
+            }
             if records.statuses.is_empty() {
                 survey.deserted.push(group.clone());
             }
@@ -161,21 +170,36 @@ impl<'a> Surveyor<'a> {
         Ok(Ok(survey))
     }
 
-    /// The status of a paused instance expires, while its program goes on with old variables. So an outdated instance
-    /// stays listed until it is back, or until a newer one has joined: on its host, or since the first read.
-    fn keep_outdated(&mut self, groups: &mut BTreeMap<Group, Records>, revision: u64) {
+    /// The status of a paused instance expires, while its program goes on with old variables. So an instance that was
+    /// behind stays listed until it is back, or until a newer one has joined: on its host, or since the first read.
+    async fn keep_silent(
+        &mut self,
+        groups: &mut BTreeMap<Group, Records>,
+        revision: u64,
+    ) -> Result<(), Error> {
         let began_at = *self.began_at.get_or_insert(revision);
-        for (group, old) in &self.outdated {
+        for (group, old) in &self.behind {
+            let instance = &old.status.instance;
             let replaces = |new: &Listed| {
-                let is_on_its_host = new.status.instance.host == old.status.instance.host;
-                new.status.instance == old.status.instance
+                let is_on_its_host = new.status.instance.host == instance.host;
+                new.status.instance == *instance
                     || new.joined_at > if is_on_its_host { old.written_at } else { began_at }
             };
-            let statuses = &mut groups.entry(group.clone()).or_default().statuses;
-            if !statuses.iter().any(replaces) {
-                statuses.push(old.clone());
+            let Records { attempt, statuses } = groups.entry(group.clone()).or_default();
+            // An attempt without its instance is a halt.
+            let has_turn =
+                attempt.as_ref().is_some_and(|(it, _)| it.is_unsuccessful() && it.instance == *instance);
+            if has_turn || statuses.iter().any(replaces) {
+                continue;
+            }
+
+            // An instance that is stopped deletes its status itself.
+            let history = self.client.history(&group.status_key(instance), 1, Some(revision + 1)).await?;
+            if history.iter().flat_map(|it| &it.versions).all(|last| last.expired) {
+                statuses.push(Listed { is_silent: true, ..old.clone() });
             }
         }
+        Ok(())
     }
 }
 
@@ -197,6 +221,7 @@ fn parse(entries: &[KeyValue]) -> Result<BTreeMap<Group, Records>, Failure> {
                 status: entry.value.parse().map_err(unreadable)?,
                 joined_at: entry.create_revision,
                 written_at: entry.revision,
+                is_silent: false,
             }),
         }
     }
@@ -239,15 +264,16 @@ impl Records {
 }
 
 /// An instance learns of a halt only when its turn comes, and of a retry a moment after it, so the attempt decides.
-fn row(group: &Group, status: &Status, halt: Option<&Attempt>, releases: &Releases) -> Row {
+fn row(group: &Group, listed: &Listed, halt: Option<&Attempt>, releases: &Releases) -> Row {
+    let Listed { ref status, is_silent, .. } = *listed;
     let folders = status.read.prefixes();
     let now = &releases[&folders];
     let (state, reason) = match (status.state, halt.filter(|halt| halt.halts(now))) {
-        _ if !status.read.is_same(now) => (State::Outdated, None),
+        _ if is_silent || !status.read.is_same(now) => (State::Outdated, None),
         (State::Waiting | State::Halted | State::Failed, Some(halt)) => halt.state_of(&status.instance),
         (State::Halted, None) => (State::Waiting, None),
         (state, _) => (state, status.reason.clone()),
     };
     let (instance, read, runs) = (status.instance.clone(), status.read.revision, status.runs);
-    Row { group: group.to_string(), instance, folders, read, runs, state, reason }
+    Row { group: group.to_string(), instance, folders, read, runs, state, reason, is_silent }
 }

@@ -18,7 +18,7 @@ use super::variables::Variables;
 use crate::cli::Failure;
 use crate::cli::child::{Job, Service, Signals, Wake, probe};
 use crate::cli::connect::registration::BackgroundKey;
-use crate::cli::group::{State, Status};
+use crate::cli::group::State;
 use crate::cli::ui::output;
 
 /// A program that fails within this time has probably failed because of its variables.
@@ -259,7 +259,7 @@ impl<'a> Driver<'a> {
         let joined = self.status.as_ref().expect("a member has a status").written();
         let registered = OptionFuture::from(self.registered.as_ref().map(BackgroundKey::written));
         // Not in the future, which the next request may replace before it has begun.
-        if matches!(request, Request::AwaitRetry) {
+        if matches!(request, Request::AwaitRetry | Request::AwaitPeers { keeps_lock: false }) {
             member.release();
         }
         Box::pin(async move {
@@ -279,7 +279,7 @@ impl<'a> Driver<'a> {
                     member.finish(attempt).await;
                 }
                 Request::AwaitRetry => member.until_attempt_changes().await,
-                Request::AwaitPeers => {
+                Request::AwaitPeers { .. } => {
                     member.until_group_changes().await;
                     return Reply::Other(Event::PeersChanged);
                 }
@@ -304,16 +304,7 @@ impl<'a> Driver<'a> {
 
     fn publish_status(&mut self) {
         let Some(member) = self.context.member else { return };
-        let (read, runs) = self.instance.revisions();
-        let (state, reason) = self.instance.state();
-        let status = value_of(&Status {
-            instance: member.identity.clone(),
-            read: read.clone(),
-            runs,
-            ready: self.instance.is_ready(),
-            state,
-            reason,
-        });
+        let status = value_of(&self.instance.status().expect("a member has an identity"));
         match &self.status {
             Some(key) => key.set(status),
             None => {

@@ -18,6 +18,7 @@
 //! **No healthy instance is risked while another is missing.** The holder of the lock waits while another instance is
 //! not ready. If an attempt has failed even with the previous variables, no start may work at all, for example because
 //! a database is down. Each release would then cost one more instance, so the holder waits until a new one is ready.
+//! It gives up the lock meanwhile if the other instance needs that, to take a correction or to record a late failure.
 //!
 //! No event of the cluster stops a program, except the confirmation of its own attempt.
 
@@ -26,7 +27,7 @@ mod exploration;
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::cli::group::{Attempt, Identity, Outcome, Release, State};
+use crate::cli::group::{Attempt, Identity, Outcome, Release, State, Status};
 
 /// The variables that a program can get, and where they come from.
 #[derive(Clone)]
@@ -51,8 +52,21 @@ pub(super) struct Peers {
     pub attempt: Option<Attempt>,
     /// Whether another instance is not ready.
     pub is_one_starting: bool,
+    /// Whether such an instance has old variables, and so needs the lock to become ready.
+    pub is_one_starting_behind: bool,
+    /// The releases that have made other instances go back.
+    pub failures: Vec<Release>,
     /// The revision at which the newest of the ready instances has joined.
     pub last_join: Option<u64>,
+}
+
+impl Peers {
+    /// Adds another instance.
+    pub(super) fn add(&mut self, status: Status) {
+        self.is_one_starting |= !status.ready;
+        self.is_one_starting_behind |= !status.ready && status.runs != status.read.revision;
+        self.failures.extend((status.state == State::Failed).then_some(status.read));
+    }
 }
 
 /// Between [`Action::Stop`] or [`Action::FindWayBack`] and its answer, only [`Event::Read`] may come.
@@ -102,8 +116,8 @@ pub(super) enum Request {
     Finish(Option<(Attempt, Outcome)>),
     /// Releases the lock, and waits until somebody changes the attempt.
     AwaitRetry,
-    /// Keeps the lock, and waits until any key of the group changes.
-    AwaitPeers,
+    /// Waits until any key of the group changes. While it keeps the lock, the others need not watch the group.
+    AwaitPeers { keeps_lock: bool },
 }
 
 /// The reason for a start.
@@ -145,7 +159,7 @@ enum Turn {
     Claiming,
     Recording(Attempt),
     Holding,
-    /// It holds the lock, and waits until another instance is ready.
+    /// It waits until another instance is ready, or has recorded its failure.
     Blocked,
     Finishing,
     /// The group does not take this release, because of the attempt.
@@ -241,6 +255,19 @@ impl<V: Clone + PartialEq> Instance<V> {
         (&self.newest.release, self.config.release.revision)
     }
 
+    /// Its report to its group, if it has one.
+    pub(super) fn status(&self) -> Option<Status> {
+        let ((read, runs), (state, reason)) = (self.revisions(), self.state());
+        Some(Status {
+            instance: self.identity.clone()?,
+            read: read.clone(),
+            runs,
+            ready: self.is_ready(),
+            state,
+            reason,
+        })
+    }
+
     /// The state, with the reason if the instance is behind and stays so.
     pub(super) fn state(&self) -> (State, Option<String>) {
         if let Err(why) = &self.newest.variables {
@@ -265,7 +292,7 @@ impl<V: Clone + PartialEq> Instance<V> {
     pub(super) fn concluded_attempt(&self) -> Option<(Attempt, Outcome)> {
         let attempt = self.attempt.clone()?;
         let outcome = match self.fault_of(&attempt.release) {
-            Some(fault) if self.start == Start::WayBack && matches!(self.program, Program::Down(_)) => {
+            Some(fault) if matches!(self.program, Program::Down(_)) => {
                 Outcome::Down { reason: fault.to_string() }
             }
             Some(_) if attempt.is_superseded_by(&self.newest.release) => Outcome::Lifted,
@@ -319,7 +346,7 @@ impl<V: Clone + PartialEq> Instance<V> {
         self.newest = reading;
         self.turn = Turn::Holding;
         self.loss = None;
-        let Peers { attempt: latest, is_one_starting, last_join } = peers;
+        let Peers { attempt: latest, is_one_starting, is_one_starting_behind, failures, last_join } = peers;
         let Some(next) = self.next() else {
             return latest.filter(|_| self.attempt.is_none()).and_then(|it| self.lift_if_superseded(it));
         };
@@ -338,10 +365,13 @@ impl<V: Clone + PartialEq> Instance<V> {
         let is_unreplaced =
             |it: &Attempt| matches!(it.outcome, Outcome::Down { .. }) && last_join <= Some(it.began_at);
         let loss = latest.clone().filter(is_unreplaced);
-        if self.is_ready() && self.fault_of(&next.release).is_none() && (is_one_starting || loss.is_some()) {
+        let has_failed_elsewhere = failures.iter().any(|failed| failed.is_same(&next.release));
+        let is_one_missing = self.is_ready() && (is_one_starting || loss.is_some());
+        if self.fault_of(&next.release).is_none() && (has_failed_elsewhere || is_one_missing) {
             self.turn = Turn::Blocked;
             self.loss = loss;
-            return Some(Action::Ask(Request::AwaitPeers));
+            let keeps_lock = !has_failed_elsewhere && !is_one_starting_behind;
+            return Some(Action::Ask(Request::AwaitPeers { keeps_lock }));
         }
 
         // An instance that has started during a halt may know only the variables that caused it.

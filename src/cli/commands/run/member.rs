@@ -130,13 +130,13 @@ impl<'a> Member<'a> {
                     peers.attempt = entry.value.parse().ok();
                     seen = Some(entry.revision);
                 }
-                Some((_, Record::Status)) => match entry.value.parse() {
-                    Ok(Status { ready: true, .. }) => {
-                        peers.last_join = peers.last_join.max(Some(entry.create_revision))
+                Some((_, Record::Status)) => {
+                    let Ok(status) = entry.value.parse::<Status>() else { continue };
+                    peers.last_join = peers.last_join.max(status.ready.then_some(entry.create_revision));
+                    if status.instance != self.identity {
+                        peers.add(status);
                     }
-                    Ok(Status { instance, .. }) => peers.is_one_starting |= instance != self.identity,
-                    Err(_) => {}
-                },
+                }
                 None => {}
             }
         }

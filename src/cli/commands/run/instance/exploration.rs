@@ -267,12 +267,14 @@ impl World {
             }
             Pending::Queued | Pending::Asked(Request::Claim) => {
                 process.seen = self.attempt_version;
-                let (ready, starting): (Vec<_>, Vec<_>) =
-                    self.processes.iter().flatten().partition(|it| it.instance.is_ready());
-                let own = process.instance.is_ready().then_some(process.joined_at);
-                let last_join = ready.iter().map(|it| it.joined_at).chain(own).max();
-                let peers =
-                    Peers { attempt: self.attempt.clone(), is_one_starting: !starting.is_empty(), last_join };
+                let all = self.processes.iter().flatten().chain([&*process]);
+                let last_join = all.filter(|it| it.instance.is_ready()).map(|it| it.joined_at).max();
+                let mut peers = Peers { attempt: self.attempt.clone(), last_join, ..Peers::default() };
+                self.processes
+                    .iter()
+                    .flatten()
+                    .filter_map(|it| it.instance.status())
+                    .for_each(|it| peers.add(it));
                 Event::Turn(self.reading(self.revision()), peers)
             }
             Pending::Asked(Request::Record(attempt)) => {
@@ -288,7 +290,7 @@ impl World {
                 self.queue.retain(|it| *it != process.identity);
                 Event::TurnOver
             }
-            Pending::Asked(Request::AwaitPeers) => {
+            Pending::Asked(Request::AwaitPeers { .. }) => {
                 self.seen_cases.insert("blocked");
                 Event::PeersChanged
             }
@@ -340,6 +342,9 @@ impl World {
                     return false;
                 }
                 Action::Ask(request) => {
+                    if matches!(request, Request::AwaitPeers { keeps_lock: false }) {
+                        self.queue.retain(|it| *it != process.identity);
+                    }
                     if matches!(request, Request::AwaitRetry) {
                         self.seen_cases.insert("halt");
                         self.queue.retain(|it| *it != process.identity);
