@@ -12,15 +12,19 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The milliseconds for which mimalloc keeps freed memory. The default is a second.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
-/// A follower that catches up frees some 50 MiB in that second, for which a smaller limit has no room.
-const TIGHT_MEMORY_BYTES: u64 = 256 << 20;
+/// The delays for memory limits below these sizes. In a second, a follower that catches up frees some 50 MiB, and a
+/// leader with many large transactions twice as much.
+const PURGE_DELAYS: [(u64, &str); 2] = [(256 << 20, "0"), (512 << 20, "10")];
 
 fn main() -> ExitCode {
     bellwether_base::env::panics::abort_unless_parsing();
     bellwether::cli::answer_shell();
     let cli = bellwether::cli::Cli::of_process(std::env::args_os());
-    if cli.is_node() && memory_limit().is_some_and(|limit| limit < TIGHT_MEMORY_BYTES) {
-        return_freed_memory_at_once();
+    if cli.is_node()
+        && let Some(limit) = memory_limit()
+        && let Some((_, delay)) = PURGE_DELAYS.iter().find(|(below, _)| limit < *below)
+    {
+        return_freed_memory_after(delay);
     }
 
     match cli.run() {
@@ -31,12 +35,12 @@ fn main() -> ExitCode {
 
 /// Executes this program again in the same process, because only a variable can configure mimalloc without `unsafe`.
 /// Returns if the variable is set already, or if that fails.
-fn return_freed_memory_at_once() {
+fn return_freed_memory_after(delay: &str) {
     let mut arguments = std::env::args_os();
     if std::env::var_os(PURGE_DELAY).is_none()
         && let (Some(program), Some(name)) = (executed_path(), arguments.next())
     {
-        let _ = Command::new(program).arg0(name).args(arguments).env(PURGE_DELAY, "0").exec();
+        let _ = Command::new(program).arg0(name).args(arguments).env(PURGE_DELAY, delay).exec();
     }
 }
 
