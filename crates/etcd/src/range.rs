@@ -43,8 +43,8 @@ use bellwether_base::error::Error;
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use bellwether_etcd_api::mvccpb;
-use bellwether_node::Budget;
 use bellwether_node::session::ops::{KeyValue, Pace, RangeQuery, RangeRead};
+use bellwether_node::{Budget, SMALL_BYTES};
 
 /// A reply with more bytes of rows than this is sent while it is read. Up to this many bytes are held twice
 /// for a moment, which is less than a request may hold.
@@ -95,7 +95,8 @@ impl PartialRange {
         let Common { long_reads, budgets, .. } = &*api.common;
         let bytes = self.bytes + self.reply.kvs.len() * ROW_BYTES;
         if !turn.has_turn() && bytes > SHORT_BYTES {
-            let _held = budgets.first_rows.charge(bytes);
+            // The read holds these rows once more, and thousands may wait, so none of it is free.
+            let _held = budgets.first_rows.charge(SMALL_BYTES + 2 * bytes);
             turn.take_turn().await;
         }
         if !budgets.replies.has_room_for(bytes) {
@@ -208,7 +209,11 @@ impl Api {
         if let Some(query) = sorted {
             return Ok((read, Some(Box::pin(self.reserve_for(*query, local)).await?)));
         }
-        let bytes = first_rows.needed_by(&read).max(replies.needed_by(&read));
+        let has_more_steps = |mut fork: RangeRead| fork.measure(|_, _| ()).unwrap_or(false);
+        let bytes = match first_rows.is_exceeded() && read.fork().is_some_and(has_more_steps) {
+            true => usize::MAX,
+            false => replies.needed_by(&read),
+        };
         if bytes > 0 {
             Box::pin(self.room_in([first_rows, replies], bytes)).await?;
         }

@@ -9,7 +9,7 @@ use bellwether_client::{Client, Condition, Error, Value, WriteOptions};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use self::survey::{Halt, Row, Survey, Surveyor};
-use crate::cli::connect::endpoints::{self, Call, Endpoints};
+use crate::cli::connect::endpoints::{self, AlwaysPrefix, Call, Endpoints};
 use crate::cli::connect::follow::{DebounceArgs, Outage, pause_after};
 use crate::cli::connect::ranges::unless_denied;
 use crate::cli::connect::reads::{folder_prefix, next_change};
@@ -53,6 +53,9 @@ pub(crate) struct Rollout {
     /// Let halted groups try their release again
     #[arg(long)]
     retry: bool,
+
+    #[command(flatten)]
+    _prefix: AlwaysPrefix,
 
     #[command(flatten)]
     format: FormatArgs,

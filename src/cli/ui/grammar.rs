@@ -183,7 +183,9 @@ mod tests {
     fn a_flag_has_one_form_in_all_commands() {
         let mut forms = BTreeMap::new();
         for (path, command) in clients().iter().filter(|(path, _)| !WITH_OWN_FLAGS.contains(&&**path)) {
-            for (name, flag) in shown_flags(command) {
+            // `run --ready` takes the check, while `status --ready` is one.
+            for (name, flag) in shown_flags(command).filter(|(name, _)| (&**path, *name) != ("run", "ready"))
+            {
                 let form = (flag.get_action().takes_values(), flag.get_short());
                 let (known, first) = forms.entry(name.to_owned()).or_insert((form, path.clone()));
                 assert_eq!(*known, form, "--{name} differs between {first} and {path}");

@@ -35,7 +35,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("incrby, decr, decrby, inc", "use `bellwether incr KEY 5`, with a negative number to subtract"),
     ("multi, exec, transaction", "use `bellwether txn`"),
     ("subscribe, psubscribe, monitor, tail, events", "use `bellwether watch PREFIX/`"),
-    ("undo, rollback, rollout", "use `bellwether revert KEY`"),
+    ("undo, rollback", "use `bellwether revert KEY`"),
     ("log, logs", "`bellwether history KEY` shows a key's versions. A node logs to its standard error"),
     ("backup, save, bgsave", "use `bellwether snapshot save FILE`"),
     ("restore", "use `bellwether snapshot restore FILE`"),

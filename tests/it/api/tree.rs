@@ -3,9 +3,7 @@
 use bellwether_client::{ApplyOptions, Error, ReadOptions, Value as Stored};
 use serde_json::{Map, Value, json};
 
-use crate::support::{
-    Cluster, LONGER_ELECTION_TIMEOUT, Request, Rng, WAIT_TIMEOUT, client, eventually, others, seed,
-};
+use crate::support::{Cluster, Request, Rng, client, seed};
 
 async fn release(node: &Cluster, target: &str, document: Value) -> Value {
     node.put(0, &format!("/v1/tree/{target}"), &document.to_string()).await.expect(200).json()
@@ -182,44 +180,6 @@ async fn a_thousand_programs_get_their_folder_at_once() {
         for reply in futures::future::join_all((0..1000).map(|_| node.ask(0, read.clone()))).await {
             assert_eq!(reply.expect(200).body, alone);
         }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn releases_that_wait_for_a_quorum_hold_up_no_local_read() {
-    const RELEASES: usize = 40;
-    let cluster = Cluster::started(3, &[LONGER_ELECTION_TIMEOUT]).await;
-    let leader = cluster.wait_leader().await;
-    let document =
-        |value: u8| Value::from_iter((0..5000).map(|key| (format!("{key:04}"), value))).to_string();
-    cluster.put(leader, "/v1/tree/app/", &document(1)).await.expect(200);
-    others(leader).into_iter().for_each(|follower| cluster.pause(follower));
-
-    // Together they need more memory than all releases may have, and none ends before the reads must.
-    let patient = |request: Request| cluster.ask(leader, request.timeout(WAIT_TIMEOUT));
-    let releases = (0..RELEASES).map(|_| patient(Request::put("/v1/tree/app/?timeout=60s", document(2))));
-    let sorted =
-        json!({"key": "YXBwLw==", "range_end": "YXBwMA==", "sort_target": "MOD", "serializable": true});
-    let txn = json!({"success": [{"request_range": sorted}]});
-    let reads = async {
-        let waiting = format!("\nbellwether_requests_inflight {RELEASES}\n");
-        eventually(WAIT_TIMEOUT, || async {
-            let metrics = cluster.get(leader, "/metrics").await.text();
-            metrics.contains(&waiting).then_some(()).ok_or("the releases have not arrived".to_owned())
-        })
-        .await;
-        for read in [
-            Request::get("/v1/tree/app/?consistency=local"),
-            Request::get("/v1/keys?prefix=app/&limit=5000&consistency=local"),
-            Request::post("/v3/kv/range", sorted.to_string()),
-            Request::post("/v3/kv/txn", txn.to_string()),
-        ] {
-            assert!(patient(read).await.expect(200).body.len() > 5000 * 8);
-        }
-    };
-    tokio::select! {
-        () = reads => {}
-        ended = futures::future::select_all(releases.map(Box::pin)) => panic!("a release ended first: {:?}", ended.0),
     }
 }
 

@@ -39,8 +39,8 @@ fn files_have_one_subject() {
 }
 
 /// The services of the node, from the lowest to the highest. They share a crate, so the compiler allows cycles.
-const SERVICES: &str = "config data_dir retry planted health lease_clock event_log requests watch writes reads \
-                        leases leader_transfer membership maintenance relay peers vitals";
+const SERVICES: &str = "config budget data_dir retry planted health lease_clock event_log requests watch writes \
+                        reads leases leader_transfer membership maintenance relay peers vitals";
 
 #[test]
 fn each_service_of_the_node_names_only_those_below_it() {

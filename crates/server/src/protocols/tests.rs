@@ -22,10 +22,11 @@ use super::Protocols;
 use crate::routes::CALLS;
 use bellwether_api::admission::LongCalls;
 use bellwether_api::policy::{AccessLevel, Call, Limit};
+use bellwether_api::working_memory::Need;
 use bellwether_etcd_api::etcdserverpb::RangeRequest;
 use bellwether_http::routes::{HTTP, LAB_PREFIX, RouteSpec};
 use bellwether_node::session::ops::{KeyRange, PageLimit, Permission, PermissionKind, UserChange};
-use bellwether_node::session::{ReadOptions, Session, WriteOptions};
+use bellwether_node::session::{KeysSize, ReadOptions, Session, WriteOptions};
 use bellwether_node::testing::leading_node;
 use bellwether_node::{Caller, Node};
 
@@ -304,4 +305,34 @@ async fn a_reader_of_changes_is_authorized_for_each_page() {
     change(&session, UserChange::GrantRole { user: root(), role: root() }).await;
     change(&session, UserChange::Enable).await;
     assert!(changes.read(page()).is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn releases_that_wait_for_a_quorum_hold_up_no_local_read() {
+    let node = leading_node().await;
+    let Protocols { router, budgets, .. } = Protocols::new(&node);
+    let status = async |method: Method, target: &str, body: String| {
+        let request = Request::builder().method(method).uri(target).body(Body::from(body));
+        router.clone().oneshot(request.expect("a request")).await.expect("infallible").status()
+    };
+    let keys = Vec::from_iter((0..500).map(|key| format!(r#""{key}":1"#)));
+    let release = || status(Method::PUT, "/v1/tree/app/", format!("{{{}}}", keys.join(",")));
+    assert_eq!(release().await, 200);
+
+    // Such releases hold all of their memory.
+    let take = || budgets.with_quorum.try_reserve(Need::of(KeysSize { keys: 100, bytes: 0 }));
+    let _modest: Vec<_> = std::iter::from_fn(take).collect();
+    let _large =
+        budgets.with_quorum.try_reserve(Need::of(KeysSize { keys: 1 << 20, bytes: 0 })).expect("alone");
+    assert_eq!(release().await, 429);
+
+    let sorted = r#"{"key":"YXBwLw==","range_end":"YXBwMA==","sort_target":"MOD","serializable":true}"#;
+    for (method, target, body) in [
+        (Method::GET, "/v1/tree/app/?consistency=local", String::new()),
+        (Method::GET, "/v1/keys?prefix=app/&limit=500&consistency=local", String::new()),
+        (Method::POST, "/v3/kv/range", sorted.to_owned()),
+        (Method::POST, "/v3/kv/txn", format!(r#"{{"success":[{{"request_range":{sorted}}}]}}"#)),
+    ] {
+        assert_eq!(status(method, target, body).await, 200, "{target}");
+    }
 }

@@ -205,7 +205,7 @@ async fn changes_before_a_compaction_reach_existing_watchers() {
 
 #[tokio::test]
 async fn only_long_responses_wait_while_too_many_are_unread() {
-    let unread = crate::Budget::new(0);
+    let unread = crate::budget::Budget::new(0);
     let mut fixture = Fixture::new();
     let (hub, _) = hub(&fixture, Limits { unread: unread.clone(), ..Limits::default() });
     let mut stream = hub.open_stream().expect("room");
@@ -216,7 +216,8 @@ async fn only_long_responses_wait_while_too_many_are_unread() {
         summarize(&take_all(&stream))
     };
 
-    let (held, long) = (unread.charge(crate::SMALL_BYTES + 1), "v".repeat(crate::SMALL_BYTES));
+    let (held, long) =
+        (unread.charge(crate::budget::SMALL_BYTES + 1), "v".repeat(crate::budget::SMALL_BYTES));
     assert_eq!(write("short"), ["short"]);
     assert!(write(&long).is_empty());
     assert!(write("later").is_empty(), "no event overtakes another");
@@ -226,10 +227,11 @@ async fn only_long_responses_wait_while_too_many_are_unread() {
 
 #[tokio::test]
 async fn a_long_response_without_room_holds_up_no_other_watch() {
-    let unread = crate::Budget::new(0);
+    let unread = crate::budget::Budget::new(0);
     let mut fixture = Fixture::new();
     let (hub, _) = hub(&fixture, Limits { unread: unread.clone(), ..Limits::default() });
-    let (held, long) = (unread.charge(crate::SMALL_BYTES + 1), "v".repeat(crate::SMALL_BYTES));
+    let (held, long) =
+        (unread.charge(crate::budget::SMALL_BYTES + 1), "v".repeat(crate::budget::SMALL_BYTES));
     fixture.apply(vec![put("long", long.clone()), put("short", "1")]);
 
     // Both read from the store.
