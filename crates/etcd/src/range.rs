@@ -43,6 +43,7 @@ use bellwether_base::error::Error;
 use bellwether_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use bellwether_etcd_api::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
 use bellwether_etcd_api::mvccpb;
+use bellwether_node::session::ReadOptions;
 use bellwether_node::session::ops::{KeyValue, Pace, RangeQuery, RangeRead};
 use bellwether_node::{Budget, SMALL_BYTES};
 
@@ -115,7 +116,10 @@ impl PartialRange {
 impl Api {
     /// Reads the whole reply, unless it is too long for the memory of this node.
     pub(crate) async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        let (read, _memory) = self.begin_whole(request).await?;
+        let sorted = sorted_query(&request);
+        let (query, options) = self.check_range(request)?;
+        let read = self.session.range(query, options).await?;
+        let _memory = self.room_to_begin(&read, sorted).await?;
         let (mut partial, turn) = (PartialRange::new(self, read), self.common.long_reads.collecting());
         while partial.step()? {
             self.require_room_for(&partial)?;
@@ -126,14 +130,24 @@ impl Api {
 
     /// Returns the whole reply if it is short, and otherwise a reply that is sent while it is read.
     pub(crate) async fn range_reply(&self, request: RangeRequest) -> Result<RangeReply> {
-        let (read, _memory) = self.begin_whole(request).await?;
-        let mut partial = PartialRange::new(self, read);
-        if partial.step()? {
-            // On the heap: most calls have been answered before this line, and all of them would carry this
-            // state.
-            return Box::pin(self.continue_range(partial)).await;
+        let sorted = sorted_query(&request);
+        let (query, options) = self.check_range(request)?;
+        let mut partial = PartialRange::new(self, self.session.range(query, options).await?);
+        let Budgets { first_rows, replies, .. } = &*self.common.budgets;
+        let may_wait = sorted.is_some() || first_rows.is_exceeded() || replies.is_exceeded();
+        if !may_wait && !partial.step()? {
+            return Ok(RangeReply::Whole(partial.whole()));
         }
-        Ok(RangeReply::Whole(partial.whole()))
+
+        // On the heap: most calls have been answered before this line, and all of them would carry this state.
+        Box::pin(async move {
+            let _memory = if may_wait { self.room_to_begin(&partial.read, sorted).await? } else { None };
+            if may_wait && !partial.step()? {
+                return Ok(RangeReply::Whole(partial.whole()));
+            }
+            self.continue_range(partial).await
+        })
+        .await
     }
 
     async fn continue_range(&self, mut partial: PartialRange) -> Result<RangeReply> {
@@ -198,35 +212,31 @@ impl Api {
         self.reserve(Need::of_reads(&self.session, vec![query], &self.common.long_reads).await, memory).await
     }
 
-    /// Begins a read whose rows are collected, once there is room for its first step.
-    async fn begin_whole(&self, request: RangeRequest) -> Result<(RangeRead, Option<Share<'_>>)> {
-        let is_sorted = request.sort_target() != SortTarget::Key && !request.range_end.is_empty();
-        // Locks ask for one row.
-        let sorted = (is_sorted && request.limit != 1).then(|| Box::new(convert::range(request.clone())));
-        let read = self.begin_range(request).await?;
-
+    /// Waits until there is room for the first step of a read whose rows are collected, or for all rows of a sorted one.
+    async fn room_to_begin(
+        &self,
+        read: &RangeRead,
+        sorted: Option<Box<RangeQuery>>,
+    ) -> Result<Option<Share<'_>>> {
         let Budgets { first_rows, replies, local, .. } = &*self.common.budgets;
         if let Some(query) = sorted {
-            return Ok((read, Some(Box::pin(self.reserve_for(*query, local)).await?)));
+            return self.reserve_for(*query, local).await.map(Some);
         }
         let has_more_steps = |mut fork: RangeRead| fork.measure(|_, _| ()).unwrap_or(false);
         let bytes = match first_rows.is_exceeded() && read.fork().is_some_and(has_more_steps) {
             true => usize::MAX,
-            false => replies.needed_by(&read),
+            false => replies.needed_by(read),
         };
-        if bytes > 0 {
-            Box::pin(self.room_in([first_rows, replies], bytes)).await?;
-        }
-        Ok((read, None))
+        self.room_in([first_rows, replies], bytes).await.map(|()| None)
     }
 
-    async fn begin_range(&self, request: RangeRequest) -> Result<RangeRead> {
+    fn check_range(&self, request: RangeRequest) -> Result<(RangeQuery, ReadOptions)> {
         if !request.serializable {
             self.refuse_as_learner()?;
         }
         check::range(&request)?;
         let options = self.read_options(request.serializable);
-        Ok(self.session.range(convert::range(request), options).await?)
+        Ok((convert::range(request), options))
     }
 
     /// The reply as several messages, each with some of the rows.
@@ -237,7 +247,8 @@ impl Api {
         async_stream::try_stream! {
             check::range(&request)?;
             refuse_unordered(&request)?;
-            let mut read = self.begin_range(request).await?;
+            let (query, options) = self.check_range(request)?;
+            let mut read = self.session.range(query, options).await.map_err(Refused::from)?;
             read.give_way();
             let mut has_more = true;
             let mut is_first = true;
@@ -263,6 +274,12 @@ impl Api {
             }
         }
     }
+}
+
+/// The query of a range that holds many rows to sort them. Locks ask for one row.
+fn sorted_query(request: &RangeRequest) -> Option<Box<RangeQuery>> {
+    let is_sorted = request.sort_target() != SortTarget::Key && !request.range_end.is_empty();
+    (is_sorted && request.limit != 1).then(|| Box::new(convert::range(request.clone())))
 }
 
 async fn room_for_step(common: &Common, read: &RangeRead) {
