@@ -36,7 +36,7 @@ type Shared = Rc<Variables>;
 
 /// The result of a request to the group.
 enum Reply {
-    Turn(Snapshot, Peers),
+    Turn(Snapshot, Box<Peers>),
     Other(Event<Shared>),
 }
 
@@ -268,7 +268,7 @@ impl<'a> Driver<'a> {
                     // `rollout` takes the attempt of an instance without a status for a halt.
                     joined.await;
                     let (snapshot, peers) = member.claim(source).await;
-                    return Reply::Turn(snapshot, peers);
+                    return Reply::Turn(snapshot, Box::new(peers));
                 }
                 Request::Record(attempt) => {
                     return Reply::Other(Event::Recorded(member.record(&attempt).await));

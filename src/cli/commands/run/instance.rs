@@ -85,7 +85,7 @@ pub(super) enum Event<V> {
     /// Answers [`Action::FindWayBack`].
     WayBack(Option<Config<V>>),
     /// Answers [`Request::Claim`] with what was read under the lock.
-    Turn(Reading<V>, Peers),
+    Turn(Reading<V>, Box<Peers>),
     /// Answers [`Request::Record`]: whether the write is known to have succeeded.
     Recorded(bool),
     /// Answers [`Request::Finish`] and [`Request::AwaitRetry`].
@@ -233,7 +233,7 @@ impl<V: Clone + PartialEq> Instance<V> {
             Event::Exited(code) => Some(self.on_fault(Fault::Exited(code))),
             Event::Stopped => Some(self.on_stopped()),
             Event::WayBack(config) => Some(self.on_way_back(config)),
-            Event::Turn(reading, peers) => self.on_turn(reading, peers),
+            Event::Turn(reading, peers) => self.on_turn(reading, *peers),
             Event::PeersChanged => {
                 self.turn = Turn::Holding;
                 None

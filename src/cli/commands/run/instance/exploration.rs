@@ -275,7 +275,7 @@ impl World {
                     .flatten()
                     .filter_map(|it| it.instance.status())
                     .for_each(|it| peers.add(it));
-                Event::Turn(self.reading(self.revision()), peers)
+                Event::Turn(self.reading(self.revision()), Box::new(peers))
             }
             Pending::Asked(Request::Record(attempt)) => {
                 let is_unknown = has_faults && self.random.random_bool(0.1);
