@@ -77,7 +77,7 @@ impl Need {
         Self::of(KeysSize { keys, bytes: 0 }) + rows
     }
 
-    /// Whether rows with this need fit into the node's memory at all. Those of a reply are held twice at least.
+    /// Whether rows with this need fit into the node's memory at all. A reply holds its rows at least twice.
     pub fn fits(self, memory: &Memory) -> bool {
         self.0 / COPIES * 2 <= memory.request_bytes
     }

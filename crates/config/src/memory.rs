@@ -45,7 +45,7 @@ pub struct Memory {
     pub body_bytes: usize,
     /// Replies that clients have not read yet.
     pub reply_bytes: usize,
-    /// The same for the messages of streams. Like watches, they have no share that is set aside.
+    /// Messages of streams that clients have not read yet. Like watches, they have no share that is set aside.
     pub stream_bytes: usize,
     /// The keys and values of one page of `/v1`.
     pub page_bytes: usize,

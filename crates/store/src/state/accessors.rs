@@ -47,7 +47,7 @@ impl Store {
         read(&self.inner.shared.state.read().times)
     }
 
-    /// The length of the key's newest value, or 0 if there is none.
+    /// The length of the key's newest value, or 0 if the key is missing.
     pub fn value_len(&self, key: &[u8]) -> usize {
         self.inner.shared.state.read().index.latest(key).map_or(0, |latest| latest.value_len as usize)
     }
